@@ -232,9 +232,8 @@ test-torture: deps ## a minute of that; a zone away and one node more; file syst
 SIM := $(TEST) -count=1 -v -timeout 0 ./integration/sim -run '^TestProtocol$$'
 
 .PHONY: sim
-sim: ## the protocol in N simulated worlds, or for TIME (10m), on CPUS (1), then 1,000 in which copies are made anew without a person, and histories of volumes and their backups; or one world: SEED=... LINES=150
-	$(SIM) $(if $(SEED),-sim.seed=$(SEED) -sim.lines=$(or $(LINES),150),$(if $(filter command environment,$(firstword $(origin N))),-sim.n=$(N),-sim.time=$(or $(TIME),10m)) -sim.cpus=$(or $(CPUS),1)) | grep -v '^=== '
-	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./integration/sim -run '^TestStewardWorlds$$' -sim.steward 1000)
+sim: ## worlds of N seeds, or for TIME (10m), on CPUS (1), with REPAIR by hand, by the steward or (default) both; then histories of backups; or one world: SEED=... LINES=150
+	$(SIM) -sim.repair=$(or $(REPAIR),$(if $(SEED),hand,both)) $(if $(SEED),-sim.seed=$(SEED) -sim.lines=$(or $(LINES),150),$(if $(filter command environment,$(firstword $(origin N))),-sim.n=$(N),-sim.time=$(or $(TIME),10m)) -sim.cpus=$(or $(CPUS),1)) | grep -v '^=== '
 	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./s3sync/journal ./s3sync/view -run '^TestK' -rapid.checks 20000)
 
 .PHONY: test-sim

@@ -3,8 +3,6 @@ package sim
 import (
 	"flag"
 	"fmt"
-	"math/rand/v2"
-	"sync"
 	"testing"
 	"time"
 )
@@ -16,91 +14,29 @@ var (
 	runsFlag  = flag.Int("sim.n", 0, "run so many seeds instead")
 	firstFlag = flag.Uint64("sim.first", 0, "from this seed on; 0: from one drawn anew")
 	cpusFlag  = flag.Int("sim.cpus", 1, "so many worlds side by side")
+
+	repairFlag = flag.String("sim.repair", byHand.name, "who has lost copies made anew: hand, steward, or both (two worlds for each seed)")
 )
 
 // TestProtocol runs fresh seeds and prints the command that repeats a failure.
 func TestProtocol(t *testing.T) {
+	families, ok := map[string][]family{byHand.name: {byHand}, bySteward.name: {bySteward}, "both": {byHand, bySteward}}[*repairFlag]
+	if !ok {
+		t.Fatalf("-sim.repair is hand, steward or both, not %q", *repairFlag)
+	}
 	if *seedFlag != 0 {
-		show(t, *seedFlag)
+		for _, f := range families {
+			show(t, f, *seedFlag)
+		}
 		return
 	}
-	b := &bench{first: *firstFlag, runs: *runsFlag, until: time.Now().Add(*timeFlag)}
-	if b.first == 0 {
-		b.first = 1 + rand.Uint64N(1<<40)
-	}
-	start := time.Now()
-	var workers sync.WaitGroup
-	for range *cpusFlag {
-		workers.Go(b.work)
-	}
-	workers.Wait()
-	took := time.Since(start)
-	if w := b.failed; w != nil {
-		t.Errorf("seed %d, world %d: %v\n%v\nrepeat: make sim SEED=%d", w.seed, w.seed-b.first+1, w.oracle.violation, w.faults, w.seed)
-	}
-	t.Logf("%d worlds from seed %d in %v: %s", b.done, b.first, took.Round(time.Millisecond), b.sum)
-	t.Logf("%.0f events a second on each of %d processors", float64(b.sum.Events)/took.Seconds()/float64(*cpusFlag), *cpusFlag)
-	if n := b.done; n > 20 && (b.sum.Acks < 10*n || b.sum.Reads < 10*n || b.sum.Opens < n ||
-		n > 100 && (b.sum.Copied < n || b.sum.Mended < n/4 || b.sum.Edits < n)) {
-		t.Error("too little happened")
-	}
-}
-
-// bench runs worlds, one on each processor that it is given, until one fails.
-type bench struct {
-	first uint64
-	runs  int // so many; 0: until a time
-	until time.Time
-
-	mu     sync.Mutex
-	next   uint64 // worlds that were begun
-	done   int
-	sum    Count
-	failed *World // of the lowest seed
-}
-
-func (b *bench) work() {
-	for seed, ok := b.take(); ok; seed, ok = b.take() {
-		w, err := world(seed)
-		b.mu.Lock()
-		b.done++
-		b.sum.Add(w.Count)
-		if err != nil && (b.failed == nil || seed < b.failed.seed) {
-			b.failed = w
-		}
-		b.mu.Unlock()
-	}
-}
-
-// world runs one; a panic says which it was.
-func world(seed uint64) (w *World, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			panic(fmt.Sprintf("seed %d: %v; repeat: make sim SEED=%[1]d", seed, p))
-		}
-	}()
-	w = New(seed, false)
-	return w, w.Run()
-}
-
-// take gives the next seed, if there is to be another world.
-func (b *bench) take() (uint64, bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	over := time.Now().After(b.until)
-	if b.runs > 0 {
-		over = b.next >= uint64(b.runs)
-	}
-	if over || b.failed != nil {
-		return 0, false
-	}
-	b.next++
-	return b.first + b.next - 1, true
+	b := &bench{families: families, runs: *runsFlag, until: time.Now().Add(*timeFlag)}
+	b.run(t)
 }
 
 // show repeats a seed and prints the last things that happened.
-func show(t *testing.T, seed uint64) {
-	w := New(seed, true)
+func show(t *testing.T, f family, seed uint64) {
+	w := newWorld(seed, true, f.faults)
 	err := w.Run()
 	fmt.Println(w.faults)
 	for _, line := range w.Trace(*linesFlag) {
@@ -141,7 +77,7 @@ func TestSeedsThatFailed(t *testing.T) {
 		191575259014:  "what settled while a hydration began was lost: logstore TestR22NothingSettlesWhileAHydrationBegins",
 	} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			if _, err := world(seed); err != nil {
+			if _, err := byHand.world(seed); err != nil {
 				t.Errorf("%s: %v\nrepeat: make sim SEED=%d", why, err, seed)
 			}
 		})

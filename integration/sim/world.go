@@ -48,8 +48,8 @@ type Count struct {
 
 // String lists what happened.
 func (c Count) String() string {
-	return fmt.Sprintf("%d events, %d commits, %d acks, %d reads, %d openings of %d takeovers, %d catch-ups by order and %d without, %d writes failed, %d edits, %d zones given up, %d taken back, %d hydrations with %d blocks, %d of %d rotten blocks mended, %d back from the past, %d times chaos",
-		c.Events, c.Commits, c.Acks, c.Reads, c.Opens, c.Takeovers, c.CatchUps, c.Gossips, c.Failed, c.Edits, c.Reduced, c.Restored, c.Hydrations, c.Copied, c.Mended, c.Rotten, c.Past, c.Chaos)
+	return fmt.Sprintf("%d events, %d commits, %d acks, %d reads, %d openings of %d takeovers, %d catch-ups by order and %d without, %d writes failed, %d edits, %d zones given up, %d taken back, %d hydrations with %d blocks, %d of %d rotten blocks mended, %d back from the past, %d copies made anew and %d moved by the steward, %d times chaos",
+		c.Events, c.Commits, c.Acks, c.Reads, c.Opens, c.Takeovers, c.CatchUps, c.Gossips, c.Failed, c.Edits, c.Reduced, c.Restored, c.Hydrations, c.Copied, c.Mended, c.Rotten, c.Past, c.Cared-c.Moved, c.Moved, c.Chaos)
 }
 
 // Add sums up runs.

@@ -1,0 +1,118 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+)
+
+// family is a sort of worlds. Each seed makes one world of each family.
+type family struct {
+	name   string
+	faults func(*Faults, *rand.Rand)
+	// lively reports whether enough has happened in so many worlds that they prove something.
+	lively func(sum Count, worlds int) bool
+}
+
+var (
+	// byHand: a person has copies replaced, and disks and machines come back from the past.
+	byHand = family{"hand", (*Faults).past, func(sum Count, n int) bool {
+		return n <= 20 || sum.Acks >= 10*n && sum.Reads >= 10*n && sum.Opens >= n &&
+			(n <= 100 || sum.Copied >= n && sum.Mended >= n/4 && sum.Edits >= n)
+	}}
+	// bySteward: nobody but the steward replaces copies.
+	bySteward = family{"steward", (*Faults).takeCare, func(sum Count, n int) bool {
+		return n <= 20 || sum.Cared-sum.Moved >= n/2 && sum.Moved >= n/10
+	}}
+)
+
+// again is the command that repeats a world.
+func (f family) again(seed uint64) string {
+	if f.name == byHand.name {
+		return fmt.Sprintf("make sim SEED=%d", seed)
+	}
+	return fmt.Sprintf("make sim SEED=%d REPAIR=%s", seed, f.name)
+}
+
+// world runs one; a panic says which it was.
+func (f family) world(seed uint64) (w *World, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			panic(fmt.Sprintf("seed %d: %v; repeat: %s", seed, p, f.again(seed)))
+		}
+	}()
+	w = newWorld(seed, false, f.faults)
+	return w, w.Run()
+}
+
+// bench runs worlds, one on each processor that it is given, until one fails.
+type bench struct {
+	families []family
+	first    uint64
+	runs     int // so many seeds; 0: until a time
+	until    time.Time
+
+	mu     sync.Mutex
+	next   uint64 // seeds that were begun
+	sums   []Count
+	failed *World // of the lowest seed
+	again  string // repeats it
+}
+
+// run says what has happened in the worlds of each family, and fails if a rule was broken.
+func (b *bench) run(t *testing.T) {
+	t.Helper()
+	if b.first = *firstFlag; b.first == 0 {
+		b.first = 1 + rand.Uint64N(1<<40)
+	}
+	b.sums = make([]Count, len(b.families))
+	start := time.Now()
+	var workers sync.WaitGroup
+	for range *cpusFlag {
+		workers.Go(b.work)
+	}
+	workers.Wait()
+	took := time.Since(start)
+	if w := b.failed; w != nil {
+		t.Errorf("seed %d, world %d: %v\n%v\nrepeat: %s", w.seed, w.seed-b.first+1, w.oracle.violation, w.faults, b.again)
+	}
+	events := 0
+	for i, f := range b.families {
+		t.Logf("%d worlds from seed %d in %v, repair by %s: %s", b.next, b.first, took.Round(time.Millisecond), f.name, b.sums[i])
+		if events += b.sums[i].Events; !f.lively(b.sums[i], int(b.next)) {
+			t.Error("too little happened")
+		}
+	}
+	t.Logf("%.0f events a second on each of %d processors", float64(events)/took.Seconds()/float64(*cpusFlag), *cpusFlag)
+}
+
+func (b *bench) work() {
+	for seed, ok := b.take(); ok; seed, ok = b.take() {
+		for i, f := range b.families {
+			w, err := f.world(seed)
+			b.mu.Lock()
+			b.sums[i].Add(w.Count)
+			if err != nil && (b.failed == nil || seed < b.failed.seed) {
+				b.failed, b.again = w, f.again(seed)
+			}
+			b.mu.Unlock()
+		}
+	}
+}
+
+// take gives the next seed, if there is to be another world.
+func (b *bench) take() (uint64, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	over := time.Now().After(b.until)
+	if b.runs > 0 {
+		over = b.next >= uint64(b.runs)
+	}
+	if over || b.failed != nil {
+		return 0, false
+	}
+	b.next++
+	return b.first + b.next - 1, true
+}
