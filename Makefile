@@ -220,7 +220,7 @@ $(VERSITYGW):
 	mv "$$work/versitygw" $@
 
 .PHONY: torture
-torture: deps ## MINUTES (30) of a cluster of processes under random faults, its clients' history checked; SEED repeats a plan; an odd one has certificates, every other two encrypted volumes
+torture: deps ## MINUTES (30) of a cluster of processes under random faults, its clients' history checked; SEED repeats a plan; an odd one has certificates, every other two encrypted volumes, every other four spare nodes
 	$(TEST) -count=1 -v -timeout 0 ./integration/torture -run '^TestTorture$$' -torture.time=$(or $(MINUTES),30)m -torture.seed=$(or $(SEED),0)
 
 .PHONY: test-torture

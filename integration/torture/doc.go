@@ -12,8 +12,8 @@
 // (clients.go). Then all is mended, each block is read, and the history of all
 // requests of the chapter is judged block by block: nothing that was
 // acknowledged is lost, no read is stale, whatever happened (run.go). Disks that
-// were lost are replaced by then (replace.go), and all copies of a group hold the
-// same data (copies.go).
+// were lost are replaced by then, by hand (replace.go) or by self-repair, which is
+// always on (steward.go). All copies of a group hold the same data (copies.go).
 //
 // The network is a switch in the test: a TCP proxy loses no packet, and netem is not in
 // every kernel. Clients use Unix sockets, so a gateway that is cut off goes on talking to

@@ -52,6 +52,8 @@ type breaker struct {
 	faults map[string][]*netns.Fault
 	// lost are the nodes that had their disks lost, by segment daemon.
 	lost map[int]string
+	// unattended is as in Chapter.
+	unattended bool
 	// starting are daemons that are being started again, and copies that are
 	// being replaced.
 	starting sync.WaitGroup
@@ -64,6 +66,7 @@ type breaker struct {
 // daemons run and serve.
 func (b *breaker) run(ctx context.Context, c Chapter) error {
 	b.faults, b.lost, b.mended = map[string][]*netns.Fault{}, map[int]string{}, make(chan struct{})
+	b.unattended = c.Unattended
 	start := time.Now()
 	var err error
 	for _, s := range c.steps() {
@@ -170,7 +173,7 @@ func (b *breaker) end(ctx context.Context, e Event) (err error) {
 		for i := range metadatas {
 			b.start(ctx, daemon{"metadata", i})
 		}
-		for i := range segments {
+		for i := range w.Cluster.Segments {
 			b.start(ctx, daemon{"segment", i})
 		}
 		for i := range gateways {

@@ -17,6 +17,8 @@ const (
 	metadatas = 3
 	// fullDiskOf is the segment daemon whose disk can be filled.
 	fullDiskOf = 1
+	// repairAfter is how long a node is silent before the steward gives it up.
+	repairAfter = 5 * time.Second
 )
 
 // kind is what an event does.
@@ -74,6 +76,8 @@ type Chapter struct {
 	// Beyond: more may be broken at once than the product promises to live
 	// with. Then writes and reads may stop, but nothing may be lost.
 	Beyond bool
+	// Unattended: nobody but the steward replaces the copies of a disk that is lost.
+	Unattended bool
 	// Length is how long faults begin; Front is the gateway that clients use
 	// at first.
 	Length time.Duration
@@ -87,6 +91,9 @@ func (c Chapter) String() string {
 	what := "within what is promised"
 	if c.Beyond {
 		what = "beyond what is promised"
+	}
+	if c.Unattended {
+		what += ", unattended"
 	}
 	fmt.Fprintf(&b, "chapter %d, %v, %s, clients at gateway %d\n", c.Number, c.Length, what, c.Front)
 	for _, e := range c.Events {
@@ -113,6 +120,7 @@ const (
 // planner makes the chapters of a run. The same seed gives the same chapters.
 type planner struct {
 	seed   uint64
+	spares bool // as in Config
 	number int
 	front  int
 	// lost counts disks that the chapter has lost: their copies may not be
@@ -142,9 +150,13 @@ func (p *planner) next(length time.Duration) Chapter {
 		}
 	}
 	if p.number%loseEvery == 0 && p.add(&c, Event{Kind: loseDisk, At: length / 4, For: spell(rng), Of: []int{rng.IntN(segments)}}) {
+		p.absence(&c, rng)
 		p.lost++
+		c.Unattended = rng.IntN(3) > 0
 	} else if !c.Beyond {
 		p.add(&c, p.zombie(rng))
+	} else {
+		p.absence(&c, rng)
 	}
 	for at := spell(rng) / 2; at < length; at += time.Duration(rng.Int64N(int64(2 * time.Second))) {
 		p.add(&c, p.draw(rng, mix[rng.IntN(len(mix))], at))
@@ -232,6 +244,14 @@ func (p *planner) swap(rng *rand.Rand, at time.Duration) []Event {
 func (p *planner) zombie(rng *rand.Rand) Event {
 	at := time.Second + time.Duration(rng.Int64N(int64(8*time.Second)))
 	return Event{Kind: cutZone, At: at, For: 6*time.Second + spell(rng), Of: []int{p.front % zones}}
+}
+
+// absence kills a node for a little longer than the steward waits, if there are spare nodes for its copies.
+// So it comes back while these are made anew, or just after (H9).
+func (p *planner) absence(c *Chapter, rng *rand.Rand) {
+	if p.spares {
+		p.add(c, Event{Kind: killSegment, At: time.Second, For: repairAfter + time.Second + spell(rng), Of: []int{rng.IntN(segments)}})
+	}
 }
 
 // add takes an event into the chapter, if it goes with the others: a daemon

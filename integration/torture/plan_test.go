@@ -28,13 +28,16 @@ func TestPlanIsRepeatable(t *testing.T) {
 // no daemon has two faults at a time. All kinds of faults come up.
 func TestPlanKeepsWithinThePromise(t *testing.T) {
 	seen := map[kind]int{}
-	beyond := 0
+	beyond, unattended := 0, 0
 	for seed := range uint64(50) {
-		p := planner{seed: seed}
+		p := planner{seed: seed, spares: seed%2 == 0}
 		for range 12 {
 			c := p.next(length)
 			for _, e := range c.Events {
 				seen[e.Kind]++
+			}
+			if c.Unattended {
+				unattended++
 			}
 			if c.Beyond {
 				beyond++
@@ -47,6 +50,9 @@ func TestPlanKeepsWithinThePromise(t *testing.T) {
 		if seen[k] == 0 {
 			t.Errorf("never: %s", k)
 		}
+	}
+	if unattended == 0 || unattended == seen[loseDisk] {
+		t.Errorf("%d of %d lost disks are left to the steward", unattended, seen[loseDisk])
 	}
 	if beyond != 50*12/beyondEvery {
 		t.Errorf("%d chapters are beyond", beyond)

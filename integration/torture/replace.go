@@ -9,8 +9,12 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// replaceEvery is how often it is looked whether copies were replaced.
-const replaceEvery = 500 * time.Millisecond
+const (
+	// replaceEvery is how often it is looked whether copies were replaced.
+	replaceEvery = 500 * time.Millisecond
+	// lookMax bounds one such look.
+	lookMax = 30 * time.Second
+)
 
 // placedGroup is what `sextant pg list` prints of a group, as far as it is used.
 type placedGroup struct {
@@ -30,19 +34,23 @@ func (g placedGroup) on(node string) (here, changes bool) {
 	return here, changes
 }
 
-// replace starts the segment daemon i on its empty disk, where it is a new node, gives it
-// the copies that the lost node had, group by group while everything goes on, and removes
-// that node, as an operator would.
+// replace starts the segment daemon i on its empty disk, where it is a new node. The copies of
+// the lost node are replaced while everything goes on: by the steward, or group by group as an
+// operator would. Then the lost node is removed.
 func (b *breaker) replace(ctx context.Context, i int, lost string) {
 	if !b.started(ctx, daemon{"segment", i}) {
 		return
 	}
 	node := b.world.Cluster.Segments[i].Addr("node")
-	b.say("the copies of node %s are to be on node %s", lost, node)
+	b.say("node %s is there in place of node %s", node, lost)
+	step := func() (int, error) { return b.replaceGroups(ctx, lost, node) }
+	if b.unattended {
+		step = func() (int, error) { return b.leaveToSteward(ctx, lost) }
+	}
 	start := time.Now()
 	var end time.Time // none while there are other faults
 	for {
-		left, err := b.replaceGroups(ctx, lost, node)
+		left, err := step()
 		if err == nil && left == 0 {
 			if _, err = b.world.Cluster.Sextant(ctx, "node", "remove", lost); err == nil {
 				b.say("all copies of node %s were replaced in %v", lost, time.Since(start))
@@ -64,7 +72,7 @@ func (b *breaker) replace(ctx context.Context, i int, lost string) {
 
 // replaceGroups asks for what was not asked for yet, and counts what is left.
 func (b *breaker) replaceGroups(ctx context.Context, lost, node string) (left int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, lookMax)
 	defer cancel()
 	all, err := b.world.placedGroups(ctx)
 	if err != nil {
@@ -76,10 +84,15 @@ func (b *breaker) replaceGroups(ctx context.Context, lost, node string) (left in
 			continue
 		}
 		left++
-		if !changes {
-			// An error is the fault of the moment: it is tried again.
-			_, err = b.world.Cluster.Sextant(ctx, "pg", "replace", volumeName, strconv.Itoa(g.Index), "--segment", lost, "--to", node)
+		if changes {
+			continue
 		}
+		args := []string{"pg", "replace", volumeName, strconv.Itoa(g.Index), "--segment", lost}
+		if has, _ := g.on(node); !has { // else it has got one of the group's other copies
+			args = append(args, "--to", node)
+		}
+		// An error is the fault of the moment: it is tried again.
+		_, err = b.world.Cluster.Sextant(ctx, args...)
 	}
 	return left, err
 }

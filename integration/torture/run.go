@@ -28,6 +28,8 @@ type Config struct {
 	Binary, Dir, Small string
 	// TLS has the cluster require certificates, Encrypted has it encrypt its volumes.
 	TLS, Encrypted bool
+	// Spares adds a node to each zone, which takes copies of those that stay away. Only what hits a zone hits it.
+	Spares bool
 	// Say is told what happens.
 	Say func(format string, args ...any)
 }
@@ -52,6 +54,8 @@ type Summary struct {
 	Ops, Windows int
 	// Maybes are writes that nobody ever learned the fate of.
 	Maybes int
+	// Unattended are lost disks that nobody but the steward has replaced. GivenUp is how often it has given up a node.
+	Unattended, GivenUp int
 	// LongestStall is that of chapters within what is promised.
 	LongestStall time.Duration
 }
@@ -83,14 +87,19 @@ func Run(ctx context.Context, cfg Config) (Summary, error) {
 	if err != nil {
 		return Summary{}, err
 	}
-	r := &runner{cfg: cfg, world: w, load: newLoad(w, cfg.Seed), planner: planner{seed: cfg.Seed}, checker: history.NewChecker(), log: log}
-	err = w.Start(ctx)
+	r := &runner{cfg: cfg, world: w, load: newLoad(w, cfg.Seed), planner: planner{seed: cfg.Seed, spares: cfg.Spares}, checker: history.NewChecker(), log: log}
+	if err = w.Start(ctx); err == nil {
+		_, err = w.Cluster.Sextant(ctx, "cluster", "set", "repair-after="+repairAfter.String())
+	}
 	start := time.Now()
 	for err == nil && time.Since(start) < cfg.For {
 		c := r.planner.next(cfg.Chapter)
 		if err = r.chapter(ctx, c); err != nil {
 			err = fmt.Errorf("chapter %d: %w", c.Number, err)
 		}
+	}
+	if err == nil {
+		r.sum.GivenUp, err = w.givenUp(ctx)
 	}
 	r.sum.Maybes = r.checker.Maybes()
 	return r.sum, errors.Join(err, w.Close())
@@ -107,6 +116,11 @@ func (r *runner) say(format string, args ...any) {
 func (r *runner) chapter(ctx context.Context, c Chapter) error {
 	for _, line := range strings.Split(strings.TrimSpace(c.String()), "\n") {
 		r.say("%s", line)
+	}
+	if c.Number > 0 {
+		if err := r.world.newLeader(ctx); err != nil {
+			return err
+		}
 	}
 	used := min(firstGroups+c.Number*newGroups, groups)
 	r.load.used.Store(int64(used))
@@ -133,6 +147,9 @@ func (r *runner) chapter(ctx context.Context, c Chapter) error {
 	}
 	n := &r.load.counts
 	r.sum.Chapters++
+	if c.Unattended {
+		r.sum.Unattended++
+	}
 	r.sum.Events += len(c.Events)
 	r.sum.Ops += len(ops)
 	r.sum.Writes, r.sum.Reads, r.sum.Failed, r.sum.Broken = n.writes.Load(), n.reads.Load(), n.failed.Load(), n.broken.Load()

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	seed = flag.Uint64("torture.seed", 0, "the plan's seed; 0 draws one. An odd one has the cluster require certificates; every other two have it encrypt its volumes")
+	seed = flag.Uint64("torture.seed", 0, "the plan's seed; 0 draws one. An odd one has the cluster require certificates; every other two have it encrypt its volumes; every other four give it spare nodes")
 	long = flag.Duration("torture.time", 2*time.Minute, "how long chapters begin")
 )
 
@@ -41,13 +41,16 @@ func TestTorture(t *testing.T) {
 		t.Fatal(err)
 	}
 	sum, err := Run(t.Context(), Config{
-		Seed: s, For: *long, Binary: cluster.Build(t), Dir: dir, Small: vfstest.Ext4(t, smallDisk), TLS: s&1 != 0, Encrypted: s&2 != 0, Say: t.Logf,
+		Seed: s, For: *long, Binary: cluster.Build(t), Dir: dir, Small: vfstest.Ext4(t, smallDisk), TLS: s&1 != 0, Encrypted: s&2 != 0, Spares: s&4 != 0, Say: t.Logf,
 	})
 	if err != nil {
 		t.Fatalf("%v\nall that is known of it is in %s\nthe same plan again: %s", err, dir, again)
 	}
 	if sum.Chapters == 0 || sum.Ops == 0 || sum.Windows == 0 {
 		t.Errorf("nothing was judged: %+v", sum)
+	}
+	if sum.GivenUp < sum.Unattended {
+		t.Errorf("the events tell of fewer nodes that were given up than were lost and left to the steward: %+v", sum)
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		t.Error(err)

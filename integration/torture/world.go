@@ -58,9 +58,13 @@ func NewWorld(cfg Config) (*World, error) {
 	if w.Net, err = netns.New(cfg.Seed); err != nil {
 		return nil, err
 	}
+	nodes := segments
+	if cfg.Spares {
+		nodes += zones
+	}
 	w.Cluster, err = cluster.New(cluster.Options{
-		Binary: cfg.Binary, Dir: cfg.Dir, Segments: segments, Zones: zones, Metadata: metadatas, Gateways: gateways,
-		Machine: w.machine, Certs: cfg.TLS, Encrypted: cfg.Encrypted,
+		Binary: cfg.Binary, Dir: cfg.Dir, Segments: nodes, Zones: zones, Metadata: metadatas, Gateways: gateways,
+		Machine: w.machine, Machines: true, Certs: cfg.TLS, Encrypted: cfg.Encrypted,
 		Extra: map[string][]string{
 			"segment": {"--log-file-size", logFile.String(), "--capacity", capacity.String()},
 			"nbd":     {"--force", "--hold", hold.String()},
@@ -142,17 +146,19 @@ func (w *World) process(d daemon) *cluster.Daemon {
 
 // report is what `sextant status` tells, as far as it is used.
 type report struct {
-	Nodes []struct {
+	Leader string
+	Nodes  []struct {
 		ID string
 		Up bool
 	}
 	Unhealthy []struct {
 		Node, State string
 	} `json:"unhealthy_segments"`
-	Problems []struct {
-		Subject, What string
-	}
+	Changes  []struct{ From, To string }
+	Problems []problem
 }
+
+type problem struct{ Subject, What, Do string }
 
 func (w *World) status(ctx context.Context) (r report, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -172,7 +178,7 @@ func (w *World) settle(ctx context.Context, within time.Duration) error {
 	defer tick.Stop()
 	for {
 		r, err := w.status(ctx)
-		why := r.unsettled()
+		why := r.unsettled(len(w.Cluster.Segments))
 		if err == nil && why == "" {
 			return nil
 		}
@@ -184,8 +190,8 @@ func (w *World) settle(ctx context.Context, within time.Duration) error {
 	}
 }
 
-// unsettled returns which copies on nodes that are up are not complete.
-func (r report) unsettled() string {
+// unsettled returns which copies on nodes that are up are not complete, or still move. So many nodes have to be up.
+func (r report) unsettled(nodes int) string {
 	up, n := map[string]bool{}, 0
 	for _, node := range r.Nodes {
 		up[node.ID] = node.Up
@@ -193,14 +199,17 @@ func (r report) unsettled() string {
 			n++
 		}
 	}
-	if n < segments {
-		return fmt.Sprintf("%d of %d nodes are up", n, segments)
+	if n < nodes {
+		return fmt.Sprintf("%d of %d nodes are up", n, nodes)
 	}
 	var bad []string
 	for _, s := range r.Unhealthy {
 		if up[s.Node] {
 			bad = append(bad, s.Node+" is "+s.State)
 		}
+	}
+	for _, c := range r.Changes {
+		bad = append(bad, "a copy goes from "+c.From+" to "+c.To)
 	}
 	return strings.Join(bad, ", ")
 }
