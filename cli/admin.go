@@ -100,6 +100,7 @@ func wrongArguments(c *cli.Context, want []string) error {
 
 // show prints v as JSON, or calls table.
 func show(c *cli.Context, v any, table func(w *tabwriter.Writer)) error {
+	printing(c, "", v)
 	if c.String("output") == "json" {
 		e := json.NewEncoder(c.App.Writer)
 		e.SetIndent("", "  ")

@@ -119,6 +119,7 @@ func segmentConfig(log *slog.Logger, client *metadata.Client, cfg segmentd.Confi
 func rebuildIndex(c *cli.Context, cfg segmentd.Config) error {
 	sum, err := segmentd.RebuildIndex(cfg)
 	if sum.Files > 0 {
+		printing(c, "", sum)
 		e := json.NewEncoder(c.App.Writer)
 		e.SetIndent("", "  ")
 		if jerr := e.Encode(sum); err == nil {

@@ -11,7 +11,7 @@
 // Invariants: exit status 0 is done, 1 failed, 2 bad usage, 3 (of daemons only)
 // no restart cures it (exit.go). A daemon prints
 // one line "ready key=value ..." on standard output when it serves. The names
-// of JSON fields are a contract.
+// of JSON fields are a contract (outputs.go).
 //
 // Goroutines: those of the daemons it starts; each command joins what it has
 // started before it returns.

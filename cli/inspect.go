@@ -57,6 +57,7 @@ func inspectLog(c *cli.Context) error {
 type printer struct{ c *cli.Context }
 
 func (p printer) item(kind string, v any) error {
+	printing(p.c, kind, v)
 	if p.c.String("output") == "json" {
 		raw, err := json.Marshal(v)
 		if err != nil {

@@ -11,7 +11,17 @@ const manDescription = `**sextant dev** runs a whole system in one process, to t
 	`**sextant segment** and **sextant nbd**. All other commands ask them, and find them by --metadata.
 
 Flags also come from variables: --metadata from SEXTANT_METADATA. Daemons read them from the file of --config, too, ` +
-	`which has lines such as zone = "a". Those that systemd starts have such files in /etc/sextant.`
+	`which has lines such as zone = "a". Those that systemd starts have such files in /etc/sextant.
+
+Commands end with status 0 when they are done, 1 when they have failed, and 2 for bad usage. ` +
+	`A daemon ends with 3 when no restart cures it: another folder, disk or cluster, a newer format, a removed member or node, a log that is gone.
+
+With --output json a command prints what stands under its name here. The values there tell the types. ` +
+	`Sizes are bytes, and times are RFC 3339. A field that does not apply may be null or missing. ` +
+	`Later versions add fields, and keep these.`
+
+// manWidth is how long lines of JSON get in the page, which indents them.
+const manWidth = 64
 
 // manCommand is for packages.
 func manCommand() *cli.Command {
@@ -19,7 +29,9 @@ func manCommand() *cli.Command {
 		page := *c.App
 		page.Description = manDescription
 		page.UsageText = "sextant COMMAND [--FLAG VALUE] [ARGUMENT]"
-		spellOut("sextant", page.Commands)
+		if err := spellOut("", page.Commands, outputs()); err != nil {
+			return err
+		}
 		text, err := page.ToMan()
 		if err != nil {
 			return err
@@ -29,13 +41,43 @@ func manCommand() *cli.Command {
 	}}
 }
 
-// spellOut has the page say how each command is called: its headings have the last word only.
-func spellOut(before string, commands []*cli.Command) {
+// spellOut has the page say how each command is called, and what it prints: its headings have the last word only.
+func spellOut(before string, commands []*cli.Command, prints map[string][]output) error {
 	for _, c := range commands {
-		path := before + " " + c.Name
+		path := before + c.Name
 		if len(c.Subcommands) == 0 {
-			c.UsageText = strings.TrimSpace(path + " " + c.ArgsUsage)
+			c.UsageText = strings.TrimSpace("sextant " + path + " " + c.ArgsUsage)
 		}
-		spellOut(path, c.Subcommands)
+		for i, o := range prints[path] {
+			sample, err := o.sample()
+			if err != nil {
+				return err
+			}
+			switch {
+			case o.item == "":
+				c.UsageText += "\n\n" + strings.TrimSpace("JSON "+o.when) + ":"
+			case i == 0:
+				c.UsageText += "\n\nJSON, one of these in each line:"
+			}
+			c.UsageText += "\n" + wrapped(sample)
+		}
+		if err := spellOut(path+" ", c.Subcommands, prints); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// wrapped breaks a line of JSON behind commas.
+func wrapped(sample string) string {
+	var text strings.Builder
+	width := 0
+	for field := range strings.SplitAfterSeq(sample, ",") {
+		if width += len(field); width > manWidth {
+			text.WriteByte('\n')
+			width = len(field)
+		}
+		text.WriteString(field)
+	}
+	return text.String()
 }

@@ -68,5 +68,11 @@ func rollbackVolume(ctx context.Context, c *cli.Context, m *metadata.Client) err
 		return errors.Join(err, m.DeleteVolume(ctx, restored.ID.String(), true))
 	}
 	did(c, "volume %s is as it was at %s; what it was until now is volume %s", v.Name, bothTimes(moment.Time), former)
-	return show(c, map[string]any{"volume": v.Name, "time": moment.Time, "former": former}, func(*tabwriter.Writer) {})
+	return show(c, rolledBackJSON{former, moment.Time, v.Name}, func(*tabwriter.Writer) {})
+}
+
+type rolledBackJSON struct {
+	Former string    `json:"former"` // the volume that has what this one was until now
+	Time   time.Time `json:"time"`
+	Volume string    `json:"volume"`
 }

@@ -40,6 +40,7 @@ func (c checked) Run() int {
 
 // TestMain makes this test binary be the command sextant in scripts.
 func TestMain(m *testing.M) {
+	cli.CheckOutputs()
 	testscript.Main(checked{m}, map[string]func(){
 		"sextant": func() { os.Exit(cli.Main("v-test", os.Args, os.Stdout, os.Stderr)) },
 	})

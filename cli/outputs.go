@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/sextantdisk/sextant/logstore"
+)
+
+// What each command prints as JSON. The manual page is made from this table.
+
+// output is one shape of JSON that a command prints.
+type output struct {
+	when  string // empty: always, unless another one applies
+	value any    // of the type that the command prints
+	// item is the only field of an object that has a line of its own, among many. Empty: the value is all.
+	item string
+}
+
+func only(value any) []output { return []output{{value: value}} }
+
+// outputs has a row for each command that takes --output. Nil: it prints nothing on standard output.
+func outputs() map[string][]output {
+	volume, keys, certs, group := only(volumeJSON{}), only(keysJSON{}), only([]certJSON{}), output{value: pgJSON{}}
+	zone := []output{group, {when: "with --all", value: zoneJSON{}}}
+	return map[string][]output{
+		"volume create": volume, "volume show": volume, "volume resize": volume, "volume rename": volume, "volume set": volume,
+		"volume allow": volume, "volume disallow": volume, "volume restore": volume, "volume clone": volume, "volume undelete": volume,
+		"volume list": only([]volumeJSON{}), "volume rollback": only(rolledBackJSON{}), "volume delete": nil,
+		"volume key list": keys, "volume key add": keys, "volume key remove": keys, "volume key renew": keys,
+		"quota set": only([]quotaJSON{}), "quota list": only([]quotaJSON{}),
+		"attach":    only([]attachedJSON{}),
+		"node list": only([]nodeJSON{}), "node show": only(nodeJSON{}),
+		"node scrub": nil, "node drain": nil, "node replace": nil, "node activate": nil, "node remove": nil, "node maintenance": nil,
+		"pg list": only([]pgJSON{}), "pg show": {group, {when: "with --digest", value: digestJSON{}}}, "pg replace": {group},
+		"pg reduce": zone, "pg restore": zone, "pg trust": {{when: "for one group, without --segment", value: []standJSON{}}},
+		"member list": only([]memberJSON{}), "member remove": nil,
+		"status": only(statusJSON{}), "events": only([]eventJSON{}),
+		"cluster show": only(clusterJSON{}), "cluster set": only([]settingJSON{}), "cluster upgrade": only(levelJSON{}),
+		"cluster rebalance": only(balanceJSON{}), "cluster pause": nil,
+		"backup list": only([]savedJSON{}), "backup verify": only([]faultJSON{}), "backup export": only(exportJSON{}),
+		"backup check": only(checkedJSON{}), "backup flush": only(flushJSON{}), "backup restore-cluster": only([]restoredJSON{}),
+		"backup gc": only([]agingJSON{}), "backup delete": nil,
+		"snapshot create": only(snapshotJSON{}), "snapshot list": only([]snapshotJSON{}), "snapshot delete": nil,
+		"cert init": certs, "cert make": certs, "cert show": certs, "cert renew": certs, "key make": only(keyJSON{}),
+		"inspect index": only([]indexJSON{}), "inspect checkpoint": only([]logstore.CheckpointInfo{}),
+		"inspect log": {
+			{item: "file", value: logstore.FileInfo{}}, {item: "batch", value: logstore.BatchInfo{}}, {item: "record", value: logstore.RecordInfo{}},
+			{item: "damage", value: logstore.Damage{}}, {item: "summary", value: logstore.LogSummary{}},
+		},
+		"inspect backup": {
+			{item: "pack", value: packJSON{}}, {item: "moment", value: momentJSON{}}, {item: "group", value: partJSON{}},
+			{item: "manifest", value: packJSON{}}, {item: "run", value: mergedJSON{}},
+		},
+		"segment": {{when: "with --rebuild-index", value: logstore.Rebuilt{}}},
+	}
+}
+
+// printing hears of each value that a command is about to print, and of its item. Tests compare them with the table.
+var printing = func(*cli.Context, string, any) {}

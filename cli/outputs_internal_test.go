@@ -1,0 +1,80 @@
+package cli
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+)
+
+var updateFields = flag.Bool("fields.update", false, "write "+fieldsFile+" anew")
+
+// fieldsFile has the JSON of each command, a line for each shape.
+const fieldsFile = "testdata/fields.txt"
+
+// CheckOutputs has a command panic when it prints what the manual page does not tell of it. Scripts run all commands so.
+func CheckOutputs() {
+	printing = func(c *cli.Context, item string, v any) {
+		path, printed := strings.TrimSpace(commandPath(c)), reflect.TypeOf(v)
+		if !slices.ContainsFunc(outputs()[path], func(o output) bool { return o.item == item && reflect.TypeOf(o.value) == printed }) {
+			panic(fmt.Sprintf("sextant %s prints %v %s: add that to its row in outputs.go", path, printed, item))
+		}
+	}
+}
+
+// TestManualHasTheJSONOfEachCommand: the table of outputs has a row for each command that prints JSON, and no other.
+func TestManualHasTheJSONOfEachCommand(t *testing.T) {
+	rows := outputs()
+	var walk func(before string, commands []*cli.Command)
+	walk = func(before string, commands []*cli.Command) {
+		for _, c := range commands {
+			path := before + c.Name
+			_, listed := rows[path]
+			if !listed && slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return f.Names()[0] == "output" }) {
+				t.Errorf("sextant %s takes --output: add a row for it in outputs.go", path)
+			}
+			delete(rows, path)
+			walk(path+" ", c.Subcommands)
+		}
+	}
+	walk("", newApp("v", nil, nil).Commands)
+	for path := range rows {
+		t.Errorf("outputs.go has a row for %q, which is no command", path)
+	}
+}
+
+// TestManualKeepsEachJSONField: scripts of users rely on the fields. Whoever changes one sees it in the diff of a file.
+func TestManualKeepsEachJSONField(t *testing.T) {
+	var page, got strings.Builder
+	if status := Main("v", []string{"sextant", "man"}, &page, &page); status != 0 {
+		t.Fatalf("sextant man ends with status %d: %s", status, &page)
+	}
+	rows, unwrapped := outputs(), strings.ReplaceAll(page.String(), "\n", "")
+	for _, path := range slices.Sorted(maps.Keys(rows)) {
+		for _, o := range rows[path] {
+			sample, err := o.sample()
+			if err != nil || strings.Contains(sample, "null") || !strings.Contains(unwrapped, sample) {
+				t.Errorf("the manual page does not tell all fields of sextant %s: %s (%v)", path, sample, err)
+			}
+			fmt.Fprintf(&got, "%s: %s\n", strings.TrimSpace(path+" "+o.when), sample)
+		}
+	}
+	if *updateFields {
+		if err := os.WriteFile(fieldsFile, []byte(got.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(fieldsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got.String() != string(want) {
+		t.Errorf("JSON fields have changed: run this test with -fields.update, and see in the diff of %s that none is gone or of another type", fieldsFile)
+	}
+}
