@@ -8,6 +8,9 @@ import (
 	"github.com/sextantdisk/sextant/logstore/index"
 )
 
+// Not taken for freeing files: moves as a part of a checkpoint, which would then hold payload; a list of
+// freed files there, which nothing would read: after a replay the leaves tell what is in use.
+
 // saveMarks copies a file's ZEROs, TRIMs, EPOCH_OPENs, HYDRATEs and COPYs of
 // zeroes to the cold log, for who makes an index from the log alone. Above the
 // floor they are links of the chain; below it they count where other files still

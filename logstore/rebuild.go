@@ -33,6 +33,9 @@ import (
 // would leave no trace. So damage ends a rebuild, and the logs are replayed as
 // they are: then the chains end where something is missing, and the segments say
 // that they are damaged.
+//
+// Not taken: a third checkpoint instead, for the bug or the hand that took two takes it, too; a list
+// of all files in each FREE, for their number tells that one is missing.
 type rebuild struct {
 	store     *Store
 	hot, cold []logPart

@@ -18,6 +18,9 @@ import (
 // beside them. One thing it cannot know: which older records a TRIM in there
 // hides from who makes an index from the log alone. A HYDRATE tells that one to
 // begin the segment anew (see rebuild.reset).
+//
+// Not taken: keeping the file, which costs 256 MiB for a bad page; a TRIM of all that is not
+// allocated, which is most of a thin volume.
 
 // salvageOne empties a file of which a scrub has found such a batch; false if
 // there is none that can be emptied now.

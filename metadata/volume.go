@@ -44,7 +44,8 @@ func (q Quorum) Check() error {
 
 // Of are the quorums of a set of n copies: the volume's own for all of them. A
 // group that goes on with fewer, because a zone is lost for long, has a majority
-// to write (R29): 3 and 2 of 4, where 4 and 3 of 6 are the volume's.
+// to write (R29): 3 and 2 of 4, where 4 and 3 of 6 are the volume's. Sets do not store
+// their quorums, for two sources could disagree.
 func (q Quorum) Of(n int) Quorum {
 	if n >= q.Copies {
 		return q

@@ -15,6 +15,8 @@ import (
 // that segment would have forgotten what it promised and acknowledged (R28). So the daemon
 // asks the metadata service first: the segment must be one of the group's as agreed now,
 // and the epoch the volume's newest. That takes a while, so a goroutine of its own does it.
+//
+// Not taken: letting only a group's first writer make segments, for nodes may be silent then.
 
 // maxBirths bounds the segments that are being made at a time. A writer that joins one more
 // is refused for now, and joins again.

@@ -9,6 +9,12 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
+// A daemon mends its damaged blocks itself, one by one, from its peers.
+//
+// Not taken: leaving that to gateways, for a closed volume has none; copying the whole leaf, which proves
+// no more; cleaning the file, which needs the damaged block; asking a peer for any version with the
+// block's checksum, for the peer may be on another branch.
+
 // healBatch bounds the blocks of a segment that are mended in one round.
 const healBatch = 64
 

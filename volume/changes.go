@@ -17,6 +17,9 @@ import (
 // machine can prove is proposed: that those who join are hydrated, that the new
 // set may stay alone (R26). All of it may be repeated, and goes on with the next
 // gateway when this one dies.
+//
+// Not taken: reading all groups when the volume's version changes, for each restart of a node changes
+// it.
 
 // changes carries on those of a volume's groups.
 type changes struct {

@@ -36,6 +36,8 @@
 // Non-job: the bytes of leaves and where they lie (logstore); from whom they
 // come and when all are there (segmentd/pull); the chain (logstore/chain).
 //
+// Not taken: a second index for leaves under way, for every part of the store would have to know both.
+//
 // Invariants: the floor does not move while Still; a leaf is told Whole only when
 // all of its runs have come, in their order, and none of the copies so far is
 // lost, and Mixed from its next run on; the chain jumps only to a cut that is not

@@ -13,6 +13,8 @@ import (
 // lease is a gateway's hold on a volume. It is a courtesy to the holder (no
 // other gateway opens the volume by accident), not what keeps data safe:
 // that is the epoch (R2, R3) and the read lease at the segments (R14).
+//
+// Not taken: probing the holder's address, for the leader may reach a gateway that its clients cannot.
 type lease struct {
 	gateway   metadata.GatewayID
 	epoch     block.VolumeEpoch

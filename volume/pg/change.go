@@ -17,6 +17,9 @@ import (
 //
 // The machine proves, its shell proposes. Nobody joins when a group goes on without a lost
 // zone; two join when it takes the zone back (R29).
+//
+// A change may be cancelled while the group is being opened. Not taken: opening the volume anew then.
+// That is simpler to prove, but closes all groups for the sake of one.
 
 // MayReconfigure reports whether the machine can take this configuration now: it
 // serves, and no writer before this one can still read from a segment that the new

@@ -7,6 +7,9 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
+// Not taken: serving reads during an opening, at the point that the former gateway had acknowledged. Nobody
+// knows that point.
+
 // start begins the opening: fence everybody (protocol §2.5 step 2).
 func (m *Machine) start(now Time) {
 	if m.phase != Idle {

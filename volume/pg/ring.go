@@ -11,6 +11,8 @@ import (
 //
 //	recs: [dropped | committed, kept for who lacks them | not committed]
 //	               ^ head
+//
+// Not taken: keeping nothing that is committed, for each lost connection would then need a catch-up.
 type ring struct {
 	recs  []*Record
 	head  int
