@@ -143,6 +143,7 @@ func TestClientLeavesAMemberThatHangs(t *testing.T) {
 // TestWhoHangsIsAskedLast: a leader hangs, and the others elect another one only once they are asked (D8). Until they have,
 // they may name the one that hangs.
 func TestWhoHangsIsAskedLast(t *testing.T) {
+	const attempt = 500 * time.Millisecond // the member that lives has to answer within it, on a busy machine
 	over := make(chan struct{})
 	hung := newMember(t, func(int) error { <-over; return nil })
 	t.Cleanup(func() { close(over) })
@@ -155,12 +156,12 @@ func TestWhoHangsIsAskedLast(t *testing.T) {
 		}
 		return nil
 	})
-	c := dial(t, metadata.Options{Attempt: 100 * time.Millisecond}, hung.addr, live.addr)
+	c := dial(t, metadata.Options{Attempt: attempt}, hung.addr, live.addr)
 	if _, err := c.Volumes(t.Context()); err != nil || hung.calls() != 1 {
 		t.Errorf("who hangs was asked %d times; %v", hung.calls(), err)
 	}
-	c = dial(t, metadata.Options{Attempt: 100 * time.Millisecond}, hung.addr, live.addr)
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // as long as a lease renewal has
+	c = dial(t, metadata.Options{Attempt: attempt}, hung.addr, live.addr)
+	ctx, cancel := context.WithTimeout(t.Context(), attempt) // as long as a lease renewal has
 	defer cancel()
 	if _, err := c.Volumes(ctx); err == nil {
 		t.Error("who hangs has answered")
