@@ -70,6 +70,33 @@ func TestH6FiveOfNineSilent(t *testing.T) {
 	t.Logf("5 of 9 nodes were silent for %v: no copy was made anew", time.Since(killed).Round(time.Second))
 }
 
+// TestH7NodeThatHangsIsGivenUp: a daemon stands still, and its machine keeps its connections open. The gateway of a
+// volume that is open, and writes nothing, must not vouch for it: its copies are made anew.
+func TestH7NodeThatHangsIsGivenUp(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Later: 1, Machines: true, Extra: rollingLogs()})
+	sextant, client := operator(t, c)
+	sextant("cluster", "set", "repair-after=5s")
+	mustCreate(t, c, "v")
+	data, conn := bytes.Repeat([]byte{7}, block.Size), dial(t, c.URI(0, "v"))
+	if err := conn.Write(data, 0); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Segments[6].Start(t.Context()); err != nil { // in the zone of the first
+		t.Fatal(err)
+	}
+	hung := nodeAt(t, client, c.Segments[0].Addr("listen"))
+	if err := c.Segments[0].Pause(); err != nil {
+		t.Fatal(err)
+	}
+	defer c.Segments[0].Kill()
+	await(t, 2*time.Minute, "rid of the node that hangs", func() bool { return on(t, client, hung) == 0 })
+	got := make([]byte, len(data))
+	if err := conn.Read(got, 0); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("what was written before is not there: %v", err)
+	}
+}
+
 // TestH2ClientMeetsAKeeper: a node dies whose volume nobody uses. A segment daemon has its copies made
 // anew; a client that comes in the middle of that writes at once, and the rest goes on.
 func TestH2ClientMeetsAKeeper(t *testing.T) {

@@ -161,6 +161,7 @@ func (t *ackTaker) fetch(b *outbox, key pollset.Key) {
 
 // fetch reads once, and hears what is whole then.
 func (s *ackStream) fetch(b *outbox) error {
+	s.l.fetches.Add(1)
 	if err := s.r.Fetch(); err != nil {
 		if errors.Is(err, pollset.ErrEmpty) {
 			return nil

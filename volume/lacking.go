@@ -77,7 +77,8 @@ func (g *group) lack() (l metadata.Lack, out uint32) {
 }
 
 // reached tells which of the nodes that it is asked about the gateway has a connection to, and
-// which it has lost; of others it knows nothing.
+// which it has lost; of others it knows nothing. A connection to a daemon that hangs is lost after some
+// seconds of being asked about (link.probe).
 func (p *Pool) reached() (r metadata.Reached) {
 	var asked []block.NodeID
 	if a := p.asked.Load(); a != nil {
@@ -91,6 +92,7 @@ func (p *Pool) reached() (r metadata.Reached) {
 		case !slices.Contains(asked, l.node):
 		case l.out.Load() != nil:
 			r.Reached = append(r.Reached, l.node)
+			l.probe()
 		case l.used(): // else it is not called
 			r.Missed = append(r.Missed, l.node)
 		}

@@ -57,6 +57,10 @@ type link struct {
 	level atomic.Uint32
 	// out is the record connection that is up, or nil.
 	out atomic.Pointer[outlet]
+	// probing: somebody looks whether the daemon behind it hangs.
+	probing atomic.Bool
+	// fetches counts how often something has come over record connections.
+	fetches atomic.Uint64
 	// routes by the lower half of their tags; nil in a place that is free.
 	// The slice grows at its end only, so that a copy of it stays good.
 	routes atomic.Pointer[[]*atomic.Pointer[route]]
