@@ -100,14 +100,22 @@ func (silent) Flushed(int, block.ByteCount, time.Duration) {}
 func (silent) Corrupt(Damage)                              {}
 func (silent) Failed(error)                                {}
 
-// smallFile is the smallest length that log files have by themselves.
-const smallFile = 16 * block.MiB
+const (
+	// smallFile is the smallest length that log files have by themselves, but on tiny disks.
+	smallFile = 16 * block.MiB
+	// tinyFile is the smallest there.
+	tinyFile = block.MiB
+)
 
 // fileSizeFor is the length of log files on a disk of that capacity: so long
-// that there are some 512 of them, since cleaning and the reserve go by files.
+// that there are some 512 of them, since cleaning and the reserve go by files. A tiny disk
+// has enough for a whole reserve: without one it could not even drop a segment when it is full.
 func fileSizeFor(capacity block.ByteCount) block.ByteCount {
 	size := DefaultFileSize
 	for capacity != 0 && size > smallFile && capacity/size < 512 {
+		size /= 2
+	}
+	for capacity != 0 && size > tinyFile && capacity/size < reserveFiles*reserveShare {
 		size /= 2
 	}
 	return size

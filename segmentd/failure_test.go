@@ -172,7 +172,7 @@ func TestS3ShortOfRoomForLongIsFull(t *testing.T) {
 	var r room
 	says := func(step string, after time.Duration, space logstore.Space, want bool) {
 		t.Helper()
-		if r.judge(now.Add(after), space); r.full.Load() != want {
+		if r.judge(now.Add(after), space, logstore.DefaultFileSize); r.full.Load() != want {
 			t.Errorf("%s: full is %v", step, r.full.Load())
 		}
 	}
