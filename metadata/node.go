@@ -323,6 +323,9 @@ type Node struct {
 	Revoked bool
 }
 
+// Copies counts the copies that would be lost with the node, those of volumes that can be had back among them (H24).
+func (n *Node) Copies() int { return n.Segments - n.Departed + n.Trashed }
+
 // UnsureCopies counts the copies of a node that may lack acknowledged data.
 type UnsureCopies struct {
 	Doubted   int // D3

@@ -215,8 +215,8 @@ type Repair struct {
 	Node   block.NodeID
 	Copies int // that it has still
 	Moving int // of them: they are being made elsewhere now
-	// Kept: they stay. In is when they are made anew if nothing changes, or Why that does not
-	// happen.
+	// Kept: they stay. In is when the node is given up if nothing changes. Why is the reason that
+	// they are not made anew, then or at all.
 	Kept bool
 	In   time.Duration
 	Why  string

@@ -250,7 +250,7 @@ func (c *caretaker) uncared() string {
 	for i := range w.faults.Groups {
 		cfg, _ := w.meta.config(i)
 		for _, s := range cfg.Segments {
-			if n := w.nodes.of(s); n.gone && w.nodes.free(cfg, n.zone) != nil && !slices.ContainsFunc(c.findings, func(r metadata.Repair) bool { return r.Node == n.name && r.Why != "" }) {
+			if n := w.nodes.of(s); n.gone && w.nodes.free(cfg, n.zone) != nil && !slices.ContainsFunc(c.findings, func(r metadata.Repair) bool { return r.Node == n.name && r.In == 0 && r.Why != "" }) {
 				w.oracle.group = i
 				return fmt.Sprintf("nobody has made the copy on node %s anew: %+v; group %d is at membership epoch %d, and its gateway tells %v", n.name, c.findings, i, cfg.Membership, c.lacking)
 			}

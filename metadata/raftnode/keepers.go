@@ -7,6 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/placement"
 	"github.com/sextantdisk/sextant/metadata/steward"
 )
 
@@ -43,10 +44,45 @@ type keepers struct {
 	idle    []block.VolumeID                 // that need a keeper now
 	waiting map[block.VolumeID]time.Duration // since when others do
 	sent    map[block.VolumeID]keeping
+	nodes   []prospect // as of the last look
+}
+
+// prospect is what decides whether copies can leave a node, or come to it.
+type prospect struct {
+	id, successor               block.NodeID
+	state                       metadata.NodeState
+	up, full, givenUp, anywhere bool
+	maintained                  bool
+}
+
+// wake ends all rests if nodes have come, gone or changed: what was in vain may be possible now, or urgent.
+func (k *keepers) wake(nodes []metadata.Node) {
+	now := make([]prospect, len(nodes))
+	for i := range nodes {
+		n := &nodes[i]
+		now[i] = prospect{n.ID, n.Successor, n.State, n.Up, placement.Full(*n), n.GivenUp, n.Anywhere, n.Maintenance > 0}
+	}
+	if slices.Equal(now, k.nodes) {
+		return
+	}
+	k.nodes = now
+	for id, s := range k.sent {
+		s.inVain, s.rests = 0, 0
+		k.sent[id] = s
+	}
+}
+
+// forget notes that a gateway has opened a volume. So daemons that ended over it did so for other reasons (H4).
+func (k *keepers) forget(id block.VolumeID) {
+	if s, sent := k.sent[id]; sent {
+		s.died = nil
+		k.sent[id] = s
+	}
 }
 
 // look notes which volumes need a keeper, and which daemons have died over one.
 func (k *keepers) look(p steward.Plan, nodes []metadata.Node, now time.Duration) {
+	k.wake(nodes)
 	waiting := make(map[block.VolumeID]time.Duration)
 	k.idle = p.Idle
 	for _, id := range p.Waiting {

@@ -151,6 +151,55 @@ func TestH4VolumeRestsInVain(t *testing.T) {
 	}
 }
 
+// TestH4RestEndsWhenNodesChange: a node is added for copies that had nowhere to go, or one more is lost.
+func TestH4RestEndsWhenNodesChange(t *testing.T) {
+	a, needy := metadata.Node{ID: "a", Boot: 1, Up: true}, steward.Plan{Idle: []block.VolumeID{{1}}}
+	for what, then := range map[string][]metadata.Node{
+		"added": {a, {ID: "b", Up: true}, {ID: "c", Up: true}}, "lost": {a, {ID: "b", GivenUp: true}},
+	} {
+		var k keepers
+		k.look(needy, []metadata.Node{a, {ID: "b", Up: true}}, 0)
+		k.opened(k.next("a", 1, 0))
+		if v := k.next("a", 1, 0); !v.IsZero() {
+			t.Fatalf("%v does not rest", v)
+		}
+		if k.look(needy, then, time.Second); k.next("a", 1, time.Second).IsZero() {
+			t.Errorf("a node is %s, and the volume rests on", what)
+		}
+	}
+}
+
+// TestH4GatewayClearsAVolume: what a gateway has opened without harm gets keepers again.
+func TestH4GatewayClearsAVolume(t *testing.T) {
+	_, n, c := leased(t)
+	v := create(t, c, "v", block.MiB)
+	n.overseer.mu.Lock()
+	n.overseer.mu.keepers.sent = map[block.VolumeID]keeping{v.ID: {died: make([]metadata.NodeStart, keepersMost)}}
+	n.overseer.mu.Unlock()
+	open(t, c, "v", "g1")
+	n.overseer.mu.Lock()
+	defer n.overseer.mu.Unlock()
+	if died := n.overseer.mu.keepers.sent[v.ID].died; len(died) > 0 {
+		t.Errorf("%d daemons still count as having died over it", len(died))
+	}
+}
+
+// TestNobodyMissesAKeeper: one that ends together with the leader leaves no problem, for it has served no client.
+func TestNobodyMissesAKeeper(t *testing.T) {
+	hand, n, c := leased(t)
+	v := create(t, c, "v", block.MiB)
+	if _, err := openKeeper(t, c); err != nil {
+		t.Fatal(err)
+	}
+	n.soft.mu.Lock()
+	delete(n.soft.mu.leases, v.ID) // as a new leader has it
+	n.soft.mu.Unlock()
+	hand.Advance(goneFor)
+	if st := n.status(); st.Volumes[0].GatewayGone() {
+		t.Errorf("status has %+v", st.Problems)
+	}
+}
+
 // TestH4WhoDoesSomethingIsNotInVain: a volume with many copies to move takes many keepers, for other volumes
 // have their share of the nodes that take copies.
 func TestH4WhoDoesSomethingIsNotInVain(t *testing.T) {

@@ -51,12 +51,12 @@ func (l *lease) servesOnly(client string) bool {
 type sign uint64
 
 // unused reports whether the gateway that has a volume served no client when it renewed its
-// lease last.
+// lease last. A keeper never does, which a new leader knows, too.
 func (s *soft) unused(v metadata.Volume) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l, known := s.mu.leases[v.ID]
-	return known && l.epoch == v.Epoch && len(l.clients) == 0
+	return v.Keeper || known && l.epoch == v.Epoch && len(l.clients) == 0
 }
 
 // grant notes that a volume was opened, or that its lease was renewed, if

@@ -68,9 +68,7 @@ func (s *forGateways) OpenVolume(ctx context.Context, req *pb.OpenVolumeRequest)
 		if err == nil {
 			l.goesBy(r.Volume, req.GetLevel())
 			s.soft.grant(t, v.ID, l)
-			if req.GetKeeper() {
-				s.overseer.opened(v.ID)
-			}
+			s.overseer.opened(v.ID, req.GetKeeper())
 			s.soft.describeLease(&r.Volume)
 			attached, err := s.attached(ctx, r.Volume, req.GetLevel())
 			return &pb.OpenVolumeReply{Volume: metadata.VolumeToPB(r.Volume), CleanHandover: r.CleanHandover, FormerForNs: uint64(r.former), Waiting: waiting,

@@ -168,11 +168,22 @@ func (o *overseer) keep(h metadata.Heartbeat) []byte {
 	return metadata.IDToPB(o.mu.keepers.next(h.Node, h.Boot, o.now()))
 }
 
-// opened notes that a keeper has a volume now.
-func (o *overseer) opened(id block.VolumeID) {
+// opened notes that a keeper has a volume now, or a gateway.
+func (o *overseer) opened(id block.VolumeID, byKeeper bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.mu.keepers.opened(id)
+	if byKeeper {
+		o.mu.keepers.opened(id)
+	} else {
+		o.mu.keepers.forget(id)
+	}
+}
+
+// spare has the steward wait anew before it gives a node up.
+func (o *overseer) spare(id block.NodeID) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.mu.watch.Keep(o.now(), id)
 }
 
 // leave notes a daemon's goodbye.
@@ -225,6 +236,7 @@ func (s *forCluster) takeBack(ctx context.Context, id block.NodeID) error {
 	if err != nil || !n.GivenUp {
 		return err
 	}
+	s.overseer.spare(id)
 	_, err = s.propose(ctx, &pb.Command{Body: &pb.Command_GiveUpNodes{GiveUpNodes: &pb.GiveUpNodes{Nodes: []string{string(id)}, Back: true}}})
 	return err
 }

@@ -69,7 +69,7 @@ func (r *round) waitsFor() string {
 		case n.State != metadata.NodeActive, n.GivenUp:
 		case n.Maintenance > 0:
 			return maintained(n.ID)
-		case m.trouble && (copies(n) > 0 || r.now-m.since < r.w.times().Falls):
+		case m.trouble && (n.Copies() > 0 || r.now-m.since < r.w.times().Falls):
 			return fmt.Sprintf("node %s is away: copies move when it is back; if it is lost for good: sextant node replace %s", n.ID, n.ID)
 		}
 	}

@@ -86,7 +86,7 @@ func (r *round) beginChanges() {
 		}
 		return false
 	}
-	if !slices.ContainsFunc(r.nodes, func(n metadata.Node) bool { return copies(&n) > 0 && leaves(n.ID) }) {
+	if !slices.ContainsFunc(r.nodes, func(n metadata.Node) bool { return n.Copies() > 0 && leaves(n.ID) }) {
 		return
 	}
 	draw := newLottery(r.now)
@@ -151,7 +151,7 @@ func (r *round) noteUntold(v *Volume, marks state.Marks) {
 		pg, _, err := r.agreed.Group(v.ID, a.PG)
 		for _, s := range pg.Segments {
 			if n := r.byID[s.Node]; err == nil && n != nil && r.waits[n.ID] == "" && (r.lost(n) || r.moves(n)) {
-				r.waits[s.Node] = "the gateway of volume " + v.Name + " has not told which copies are complete: if it is of an older version, upgrade it"
+				r.waits[s.Node] = "nobody tells which copies of volume " + v.Name + " are complete: wait a minute; if that stays, its gateway hangs, or is of an older version: upgrade it"
 			}
 		}
 		return
@@ -187,18 +187,14 @@ func (r *round) replace(v *Volume, pg *metadata.PGConfig, at int, lacking uint32
 	}
 	if !r.bearable(v, pg, at, lacking) {
 		r.waits[leaving.Node] = "its groups have too few complete copies on other nodes: bring those back first"
+		if r.there(pg) {
+			r.waits[leaving.Node] = "nothing: that goes on when the other copies of its groups have caught up"
+		}
 		return false
 	}
-	from := r.byID[leaving.Node]
-	to, ok := takers.For(*pg, leaving.ID, from.Successor, draw.below)
-	if !ok && from.Anywhere {
-		if to, ok = takers.Elsewhere(*pg, leaving.ID, draw.below); !ok {
-			r.waits[leaving.Node] = "no node of a further zone can take copies now: add two in one"
-			return false
-		}
-	}
-	if !ok {
-		r.waits[leaving.Node] = "no other node of zone " + string(leaving.Zone) + " can take copies now: add one there"
+	to, why := taker(r.byID[leaving.Node], pg, leaving, takers, draw)
+	if why != "" {
+		r.waits[leaving.Node] = why
 		return false
 	}
 	if r.works(pg, leaving.Node, to); r.joining[to] >= joiningMost {

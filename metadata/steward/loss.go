@@ -26,10 +26,6 @@ const (
 	movesPaused  = "that is paused; to go on: sextant cluster pause moves --end"
 )
 
-// copies counts the copies that a node still has to have, those of volumes that can be had back among
-// them (H24).
-func copies(n *metadata.Node) int { return n.Segments - n.Departed + n.Trashed }
-
 // machine is what fails as one; a node that tells none is one of its own.
 type machine struct {
 	zone block.Zone
@@ -57,14 +53,14 @@ func (r *round) judgeNodes() {
 			if !m.flaps() { // who keeps coming and going is not believed (H9)
 				r.plan.TakeBack = append(r.plan.TakeBack, n.ID)
 			}
-		case n.GivenUp, !m.trouble, n.Maintenance > 0, copies(n) == 0:
+		case n.GivenUp, !m.trouble, n.Maintenance > 0, n.Copies() == 0:
 		default:
 			why, left := r.spares(n, m)
 			if why == "" && left == 0 {
 				r.plan.GiveUp = append(r.plan.GiveUp, n.ID)
 				continue
 			}
-			r.plan.Findings = append(r.plan.Findings, metadata.Repair{Node: n.ID, Copies: copies(n), Why: why, In: left, Kept: true})
+			r.plan.Findings = append(r.plan.Findings, metadata.Repair{Node: n.ID, Copies: n.Copies(), Why: why, In: left, Kept: true})
 		}
 	}
 }
@@ -82,7 +78,7 @@ func (r *round) spares(n *metadata.Node, m *memory) (why string, left time.Durat
 	case !n.Up && m.reached > r.now-r.w.fresh():
 		return "others reach it: it lives, and only its way to the metadata service is broken", 0
 	}
-	if left = r.rules.RepairAfter - m.lasting(r.now, r.w.times().Falls); left > 0 {
+	if left = r.rules.RepairAfter - min(m.lasting(r.now, r.w.times().Falls), r.now-m.kept); left > 0 {
 		return "", left
 	}
 	if !n.Up && m.missed <= r.now-r.w.fresh() {
@@ -120,7 +116,7 @@ func (r *round) oneCause(n *metadata.Node, m *memory) string {
 	for i := range r.nodes {
 		o := &r.nodes[i]
 		left := r.fellWith(r.w.of(o.ID), m)
-		if all[machineOf(o)] = true; left > 0 && o.Maintenance == 0 && copies(o) > 0 {
+		if all[machineOf(o)] = true; left > 0 && o.Maintenance == 0 && o.Copies() > 0 {
 			fell[machineOf(o)] = max(fell[machineOf(o)], left)
 		}
 		if o.Zone == n.Zone {

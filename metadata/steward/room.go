@@ -39,7 +39,7 @@ func hasRoom(to *disk, has block.ByteCount) bool {
 func (r *round) makeRoom() {
 	var over []*metadata.Node
 	for i := range r.nodes {
-		if n := &r.nodes[i]; n.State == metadata.NodeActive && !r.w.of(n.ID).trouble && copies(n) > 0 && full(n) >= tooFull {
+		if n := &r.nodes[i]; n.State == metadata.NodeActive && !r.w.of(n.ID).trouble && n.Copies() > 0 && full(n) >= tooFull {
 			over = append(over, n)
 		}
 	}
@@ -59,7 +59,7 @@ func (r *round) makeRoom() {
 		})
 	}
 	for _, n := range over {
-		f := metadata.Repair{Node: n.ID, Copies: copies(n), Moving: r.leaving[n.ID]}
+		f := metadata.Repair{Node: n.ID, Copies: n.Copies(), Moving: r.leaving[n.ID]}
 		switch {
 		case f.Moving > 0:
 		case s == nil:

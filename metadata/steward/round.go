@@ -111,6 +111,7 @@ func (w *Watch) Round(now time.Duration, agreed *state.State, nodes []metadata.N
 	r.judgeZones()
 	r.beginChanges()
 	r.tell()
+	foresee(r)
 	r.makeRoom()
 	r.evenOut()
 	return r.plan
@@ -162,10 +163,10 @@ func (r *round) mayChange(v *Volume) bool { return r.changing[v.ID] < metadata.M
 func (r *round) tell() {
 	for i := range r.nodes {
 		n := &r.nodes[i]
-		if copies(n) == 0 || !r.lost(n) && n.State != metadata.NodeDraining {
+		if n.Copies() == 0 || !r.lost(n) && n.State != metadata.NodeDraining {
 			continue
 		}
-		f := metadata.Repair{Node: n.ID, Copies: copies(n), Moving: r.leaving[n.ID]}
+		f := metadata.Repair{Node: n.ID, Copies: n.Copies(), Moving: r.leaving[n.ID]}
 		if f.Moving == 0 {
 			f.Why = r.waits[n.ID]
 		}

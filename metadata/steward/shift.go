@@ -59,7 +59,7 @@ func (r *round) readDisks() *disks {
 	}
 	if groups == 0 { // nobody has told yet
 		for i := range r.nodes {
-			bytes, groups = bytes+r.nodes[i].Live, groups+copies(&r.nodes[i])
+			bytes, groups = bytes+r.nodes[i].Live, groups+r.nodes[i].Copies()
 		}
 	}
 	mean := bytes / block.ByteCount(max(groups, 1))

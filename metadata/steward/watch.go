@@ -62,7 +62,9 @@ func (w *Watch) pause() {
 // memory is what is remembered of one node.
 type memory struct {
 	trouble bool
+	planned bool          // it was in maintenance when it was seen last
 	since   time.Duration // the trouble, or the last one's end
+	kept    time.Duration // when a person has said last that it keeps its copies
 	before  []spell       // troubles of the last hour that are over
 	reached time.Duration // when somebody reached it last, though the leader does not hear it
 	missed  time.Duration // when somebody said last that it does not
@@ -81,7 +83,7 @@ func (w *Watch) of(id block.NodeID) *memory {
 		if w.nodes == nil {
 			w.nodes = make(map[block.NodeID]*memory)
 		}
-		m = &memory{since: never, reached: never, missed: never, drags: never, slowUntil: never}
+		m = &memory{since: never, kept: never, reached: never, missed: never, drags: never, slowUntil: never}
 		w.nodes[id] = m
 	}
 	return m
@@ -108,9 +110,12 @@ func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 				m.since = now - n.Silent
 			}
 		case !is && m.trouble:
-			m.before = append(m.before, spell{m.since, now})
+			if !m.planned { // else it is no sign of a common cause, nor of flapping (H8)
+				m.before = append(m.before, spell{m.since, now})
+			}
 			m.trouble, m.since, m.reached, m.missed = false, now, never, never
 		}
+		m.planned = n.Maintenance > 0
 		m.before = slices.DeleteFunc(m.before, func(s spell) bool { return s.to < now-w.times().Falls })
 	}
 	w.compareFlushes(now, nodes)
@@ -123,6 +128,13 @@ func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 		}
 	}
 	slices.Sort(w.silent)
+}
+
+// Keep notes that a person wants a node to keep its copies. If it is in trouble its time begins anew.
+func (w *Watch) Keep(now time.Duration, id block.NodeID) {
+	if m := w.nodes[id]; m != nil {
+		m.kept = now
+	}
 }
 
 // Ask are nodes that the leader does not hear: witnesses are to say whether they reach them (H7).
