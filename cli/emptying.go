@@ -37,14 +37,10 @@ func drain(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		n, says, err := emptying(ctx, m, id)
 		switch {
 		case ctx.Err() != nil:
-			return block.Wrap(block.Unavailable, ctx.Err(), "node %s is emptied all the same; to keep its copies: sextant node activate %s", id, id)
+			return block.Wrap(block.Unavailable, ctx.Err(), "node %s is still being emptied; to keep its copies: sextant node activate %s", id, id)
 		case err != nil:
 			return err
-		case n.Segments > n.Departed:
-		case n.Trashed > 0:
-			did(c, "node %s has %s left, of deleted volumes: they move on; if you remove the node before, these volumes cannot be had back", id, block.Counted(n.Trashed, "segment"))
-			return nil
-		default:
+		case n.Copies() == 0:
 			did(c, "node %s has no copies left: sextant node remove %s", id, id)
 			return nil
 		}
@@ -73,13 +69,43 @@ func emptying(ctx context.Context, m *metadata.Client, id block.NodeID) (n metad
 	if err != nil {
 		return n, "", err
 	}
-	says = fmt.Sprintf("node %s: %s left", id, block.Counted(n.Segments-n.Departed, "segment"))
+	says = fmt.Sprintf("node %s: %s left", id, block.Counted(n.Copies(), "copy"))
 	for _, p := range st.Problems {
 		if p.Subject == "node "+string(id) {
 			says = p.Subject + " " + p.What + "; " + p.Do
 		}
 	}
+	if n.Trashed == n.Copies() {
+		says += "; all are of deleted volumes: 'sextant node remove' would not wait for them, and these could not be had back"
+	}
 	return n, says, nil
+}
+
+// removeNode forgets a node, and names the deleted volumes that have gone with it (H24).
+func removeNode(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+	id := block.NodeID(c.Args().First())
+	before, err := m.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.RemoveNode(ctx, id); err != nil {
+		return err
+	}
+	did(c, "node %s is forgotten", id)
+	after, err := m.Volumes(ctx)
+	if err != nil {
+		return nil //nolint:nilerr // the node is removed, and the events tell the rest
+	}
+	stays := make(map[block.VolumeID]bool, len(after))
+	for _, v := range after {
+		stays[v.ID] = !v.Gone()
+	}
+	for _, v := range before {
+		if v.Trash > 0 && !stays[v.ID] {
+			did(c, "the deleted volume %s had copies there: it cannot be had back any more", v.Name)
+		}
+	}
+	return nil
 }
 
 func replaceNodeCommand() *cli.Command {

@@ -27,6 +27,7 @@ type nodeJSON struct {
 	Damaged  uint64 `json:"damaged"`
 
 	Maintenance  float64   `json:"maintenance_seconds"` // that are left
+	GivenUp      bool      `json:"given_up"`            // its copies are made anew on other nodes
 	Unmended     int       `json:"unmended"`
 	Folder       string    `json:"folder"`
 	Failed       string    `json:"failed,omitempty"`
@@ -89,7 +90,7 @@ func toNodeJSON(n metadata.Node) nodeJSON {
 	return nodeJSON{
 		ID: string(n.ID), Zone: string(n.Zone), Machine: n.Machine, Address: n.Address, State: n.State.String(), Up: n.Up, Segments: n.Segments,
 		Capacity: uint64(n.Capacity), Used: uint64(n.Used), Live: uint64(n.Live), Damaged: n.Damaged,
-		Maintenance: n.Maintenance.Seconds(), Unmended: h.Unmended, Folder: h.Folder, Failed: h.Failed, Fullness: h.Fullness.String(),
+		Maintenance: n.Maintenance.Seconds(), GivenUp: n.GivenUp, Unmended: h.Unmended, Folder: h.Folder, Failed: h.Failed, Fullness: h.Fullness.String(),
 		Dead: uint64(h.Dead), Reserved: uint64(h.Reserved), Free: uint64(h.Free), Log: uint64(n.Log),
 		IndexBlocks: h.IndexBlocks, IndexBytes: uint64(h.IndexBytes), IndexLimit: uint64(h.IndexLimit), Stalls: h.Stalls, LongestFlush: h.LongestFlush.Seconds(), Flush: h.Flush.Seconds(),
 		Scrub: scrubJSON{
@@ -125,8 +126,11 @@ func nodeTable(w *tabwriter.Writer, nodes []metadata.Node) {
 	}
 }
 
-// decided is what people have decided about a node.
+// decided is what people, or self-repair, have decided about a node.
 func decided(n metadata.Node) string {
+	if n.GivenUp {
+		return "given up"
+	}
 	if n.Maintenance > 0 {
 		return n.State.String() + ", maintenance " + span(n.Maintenance)
 	}
@@ -216,9 +220,9 @@ func nodeCommand() *cli.Command {
 			func(ctx context.Context, m *metadata.Client, id block.NodeID) error { return m.ScrubNode(ctx, id) })},
 		drainCommand(),
 		replaceNodeCommand(),
-		{Name: "activate", Usage: "undo drain, or replace", ArgsUsage: "ID", Flags: adminFlags(), Action: byName("node %s gets new segments again",
+		{Name: "activate", Usage: "undo drain, or replace; a node that stays down is given up after another repair-after", ArgsUsage: "ID", Flags: adminFlags(), Action: byName("node %s gets new segments again",
 			func(ctx context.Context, m *metadata.Client, id block.NodeID) error { return m.ActivateNode(ctx, id) })},
-		{Name: "remove", Usage: "forget a node that holds nothing", ArgsUsage: "ID", Flags: adminFlags(), Action: byName("node %s is forgotten",
-			func(ctx context.Context, m *metadata.Client, id block.NodeID) error { return m.RemoveNode(ctx, id) })},
+		{Name: "remove", Usage: "forget a node that holds nothing", ArgsUsage: "ID", Flags: adminFlags(), Action: admin([]string{"ID"}, removeNode),
+			Description: "Deleted volumes that still have copies there cannot be had back then. 'sextant node drain --wait' moves these, too."},
 	}}
 }

@@ -167,6 +167,11 @@ func showGroup(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 			out.addHealth(v)
 		}
 	}
+	for i, s := range out.Segments { // no gateway tells of those of a closed volume
+		if s.State == "" && slices.ContainsFunc(st.Nodes, func(n metadata.Node) bool { return string(n.ID) == s.Node && !n.Up }) {
+			out.Segments[i].State = metadata.Unreachable.String()
+		}
+	}
 	return show(c, out, func(w *tabwriter.Writer) {
 		row(w, "GROUP", "MEMBERSHIP", "SEGMENT", "NODE", "ZONE", "CHANGE", "HYDRATED", "STATE", "BEHIND", "ETA")
 		for _, s := range out.Segments {

@@ -16,7 +16,7 @@ import (
 
 func deleteVolumeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "delete", Usage: "delete a volume; for 7 days it can be had back, while disks have room", ArgsUsage: "NAME",
+		Name: "delete", Usage: "delete a volume; for 7 days it can be had back, while disks have room", ArgsUsage: "NAME|ID",
 		Flags: adminFlags(
 			boolFlag("force", "even if a gateway serves it"),
 			boolFlag("now", "delete its data, too, also of a volume that was deleted before"),
@@ -40,12 +40,7 @@ func undeleteVolumeCommand() *cli.Command {
 // segment daemons have not heard that they are to drop their copies. In either case
 // who connects by the name from now on gets the volume that has it then.
 func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error {
-	v, err := m.Volume(ctx, c.Args().First())
-	if errors.Is(err, block.NotFound) && c.Bool("now") {
-		if deleted, missing := m.DeletedVolume(ctx, c.Args().First()); missing == nil {
-			v, err = deleted, nil
-		}
-	}
+	v, err := toDelete(ctx, m, c.Args().First(), c.Bool("now"))
 	if err != nil {
 		return err
 	}
@@ -70,9 +65,11 @@ func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error
 	defer func() {
 		did(c, "volume %s was deleted", v.Name)
 		switch {
-		case stays > 0 && crowded != "":
+		case stays == 0:
+			did(c, "it cannot be had back, but from a backup")
+		case crowded != "":
 			did(c, "its data may go at once, for %s; until then it can be had back: sextant volume undelete %s", crowded, v.Name)
-		case stays > 0:
+		default:
 			did(c, "for %s it can be had back: sextant volume undelete %s", span(stays), v.Name)
 		}
 	}()
@@ -84,6 +81,23 @@ func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error
 	case <-time.After(metadata.LeaseFor):
 	}
 	return nil
+}
+
+// toDelete finds the volume that a name or an id means. Who deletes for good may mean one that was deleted before. Error
+// kinds: NotFound; Exists: both sorts have the name, and a wrong guess could not be undone.
+func toDelete(ctx context.Context, m *metadata.Client, name string, forGood bool) (metadata.Volume, error) {
+	v, err := m.Volume(ctx, name)
+	if !forGood || err != nil && !errors.Is(err, block.NotFound) {
+		return v, err
+	}
+	deleted, missing := m.DeletedVolume(ctx, name)
+	switch {
+	case errors.Is(missing, block.NotFound):
+		return v, err
+	case missing != nil || err != nil || deleted.ID == v.ID:
+		return deleted, missing
+	}
+	return v, block.Errorf(block.Exists, "%s is the name of a volume and of a deleted one; give the id of the one that is to go for good: %s for the volume, %s for the deleted one", name, v.ID, deleted.ID)
 }
 
 // tooFull says which nodes are too full for new groups: for these the service takes the room of deleted volumes (H24).

@@ -152,6 +152,8 @@ type Status struct {
 	// Balance is how far the disks of each zone are from being alike, if that was asked for. Clients
 	// are told in Problems.
 	Balance Balance
+	// RepairPaused and MovesPaused are for how long still none begin. Clients are told in Problems.
+	RepairPaused, MovesPaused time.Duration
 	// BackedUp: the cluster has a store for backups. Clients are told in Problems.
 	BackedUp bool
 	// Backups are gateways that cannot store them. Clients are told in Problems.

@@ -126,8 +126,8 @@ func (r *reporter) beat() {
 // it when it registers. So the kind of why is not passed on.
 func (r *reporter) stop(why error) {
 	s := r.s
-	s.log.Error("stopping: this daemon has to be started again", "err", why)
-	s.cancel(block.Errorf(block.Unavailable, "this process is node %s no more, and is to be started again: %v", s.id.Node, why))
+	s.log.Error("stopping: the metadata service refuses this process", "err", why)
+	s.cancel(block.Errorf(block.Unavailable, "this process is node %s no more; unless the node was removed, start it again: %v", s.id.Node, why))
 }
 
 // heed takes over the settings of the cluster, if the answer has them.

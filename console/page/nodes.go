@@ -69,7 +69,7 @@ func state(n *metadata.Node) (m mood, says string) {
 		return ill, "full"
 	case h.Fullness >= metadata.NearlyFull:
 		return poor, "nearly full"
-	case n.State == metadata.NodeDraining && n.Segments == n.Departed:
+	case n.State == metadata.NodeDraining && n.Copies() == 0:
 		return busy, "emptied"
 	case n.State == metadata.NodeDraining:
 		return busy, "being emptied"

@@ -64,6 +64,7 @@ func problems(st metadata.Status, young bool) []metadata.Problem {
 	all = append(all, backups(st.Backups)...)
 	all = append(all, unstored(st.Backups)...)
 	all = append(all, emptied(st)...)
+	all = append(all, paused(st)...)
 	all = append(all, balancing(st.Balance)...)
 	slices.SortStableFunc(all, func(a, b metadata.Problem) int {
 		switch {

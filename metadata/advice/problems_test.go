@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
@@ -394,6 +395,28 @@ func TestGivenUpByAPerson(t *testing.T) {
 		if do := givenUp(st, st.Nodes[0]).Do; !strings.HasPrefix(do, want) {
 			t.Errorf("%+v: %s", r, do)
 		}
+	}
+}
+
+// TestGivenUpWithDeletedVolumes: nobody is told to remove a node while that would cost deleted volumes (H24).
+func TestGivenUpWithDeletedVolumes(t *testing.T) {
+	n := metadata.Node{ID: "a1", GivenUp: true, Segments: 3, Departed: 3}
+	for n.Trashed = range 2 {
+		if do := givenUp(metadata.Status{}, n).Do; strings.Contains(do, "node remove") != (n.Trashed == 0) {
+			t.Errorf("%d copies of deleted volumes are left: %s", n.Trashed, do)
+		}
+	}
+}
+
+// TestWhyNothingWillBeCopied: a node that is down gets no countdown to a repair that cannot take place.
+func TestWhyNothingWillBeCopied(t *testing.T) {
+	st := metadata.Status{Level: state.Version, Nodes: healthyNodes(), Repairs: []metadata.Repair{{Node: "a1", Kept: true, In: time.Minute, Why: "add one"}}}
+	if do := lossAdvice(st, st.Nodes[0]); !strings.Contains(do, "not made anew: add one") {
+		t.Errorf("without a spare node: %s", do)
+	}
+	st.Settings, st.Repairs = setting.Values{setting.RepairAfter.Name: 0}, nil
+	if do := lossAdvice(st, st.Nodes[0]); !strings.Contains(do, "repair-after is off") {
+		t.Errorf("without self-repair: %s", do)
 	}
 }
 

@@ -30,7 +30,7 @@ func goes(r *metadata.Repair) string {
 // givenUp tells of a node whose copies are made anew elsewhere.
 func givenUp(st metadata.Status, n metadata.Node) metadata.Problem {
 	p := metadata.Problem{Subject: "node " + string(n.ID), What: "is given up, and its copies are on other nodes", Do: "sextant node remove " + string(n.ID) + "; if it comes back, it is empty, and goes on"}
-	if n.Segments == n.Departed {
+	if n.Copies() == 0 {
 		return p
 	}
 	p.What, p.Do = "is given up: its copies are made anew on other nodes", "nothing; if it comes back, it takes part again; if it was a mistake: sextant node activate "+string(n.ID)
@@ -47,20 +47,23 @@ func givenUp(st metadata.Status, n metadata.Node) metadata.Problem {
 // not, and what a person can do.
 func lossAdvice(st metadata.Status, n metadata.Node) string {
 	lost := "; if it is lost for good: sextant node replace " + string(n.ID)
-	r := repairOf(st, n.ID)
+	r, off := repairOf(st, n.ID), ""
+	if st.Settings.Of(setting.RepairAfter) == 0 {
+		off = "; nothing is copied without a person, for the setting repair-after is off"
+	}
 	switch why := keep(st, n); {
+	case r != nil && r.Kept && r.Why != "" && off == "":
+		return "; its copies are not made anew: " + r.Why + lost
 	case r != nil && r.Kept && r.In > 0:
 		return fmt.Sprintf("; else its copies are made anew on other nodes in %v; if that is planned: sextant node maintenance %s", r.In.Round(time.Second), n.ID)
-	case r != nil && r.Kept && r.Why != "" && st.Settings.Of(setting.RepairAfter) > 0:
-		return "; its copies are not made anew: " + r.Why + lost
 	case n.Silent < st.Settings.Time(setting.LostAfter):
-		return ""
+		return off
 	case why != "":
 		return "; " + why
 	case st.Level < state.RepairLevel:
 		return fmt.Sprintf("; if it is lost for good, replace its copies (sextant pg replace VOLUME GROUP --segment %s), then: sextant node remove %s", n.ID, n.ID)
 	}
-	return lost
+	return off + lost
 }
 
 // itself says when the copies of a failed disk are made anew without a person, or that they are.
@@ -68,10 +71,26 @@ func itself(st metadata.Status, n metadata.Node) string {
 	switch r := repairOf(st, n.ID); {
 	case n.GivenUp:
 		return ", which has begun"
-	case r != nil && r.Kept && r.In > 0:
+	case r != nil && r.Kept && r.In > 0 && r.Why == "":
 		return fmt.Sprintf(", which begins by itself in %v", r.In.Round(time.Second))
 	}
 	return ""
+}
+
+// paused tells of a pause, so that nobody forgets one. It is planned, and nobody suffers from it while all nodes are there.
+func paused(st metadata.Status) (all []metadata.Problem) {
+	for _, p := range []struct {
+		what, effect string
+		left         time.Duration
+	}{{"repair", "no lost copies are made anew", st.RepairPaused}, {"moves", "no copies leave nodes that are up", st.MovesPaused}} {
+		if p.left > 0 {
+			all = append(all, metadata.Problem{
+				Subject: "pause", What: fmt.Sprintf("%s for about %v more", p.effect, max(p.left.Round(time.Minute), time.Minute)),
+				Do: "nothing, or end it: sextant cluster pause " + p.what + " --end", Planned: true, Aside: true,
+			})
+		}
+	}
+	return all
 }
 
 // emptied tells of nodes that are being emptied. That is planned, and nobody suffers from it.

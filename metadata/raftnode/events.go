@@ -33,11 +33,11 @@ func troubles(nodes []metadata.Node, members []metadata.Member) map[string]strin
 			what = "its disk has failed: " + n.Health.Failed
 		case !n.Up && n.Maintenance > 0:
 			what = "is down for maintenance"
-		case n.GivenUp && n.Segments == n.Departed:
+		case n.GivenUp && n.Copies() == 0:
 			what = "is given up, and all its copies are on other nodes"
 		case n.GivenUp:
 			what = isGivenUp
-		case n.State == metadata.NodeDraining && n.Segments == n.Departed:
+		case n.State == metadata.NodeDraining && n.Copies() == 0:
 			what = "is emptied: all its copies are on other nodes"
 		case !n.Up:
 			what = "is silent"

@@ -150,7 +150,10 @@ func (n *Node) status() metadata.Status {
 	missing := n.missing(st.Nodes)
 	n.unsure(st.Nodes, st.Volumes, missing)
 	st.Backups = n.soft.backups.troubles()
-	n.fsm.view(func(s *state.State) { st.BackedUp = s.Texts()[setting.Backup.Name] != "" })
+	n.fsm.view(func(s *state.State) {
+		st.BackedUp = s.Texts()[setting.Backup.Name] != ""
+		st.RepairPaused, st.MovesPaused = s.Paused()
+	})
 	st.Needed = n.needed(st.Nodes, st.Volumes)
 	n.judge(&st, missing, false)
 	st.Problems = advice.Problems(st, n.soft.young())

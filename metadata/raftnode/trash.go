@@ -68,6 +68,20 @@ func (d *duties) roomComes(ctx context.Context, q metadata.Quorum) bool {
 	return err == nil
 }
 
+// trashOn names the deleted volumes that can be had back and have copies on a node: they go if it is removed.
+func (k *knowledge) trashOn(id block.NodeID) (names []string) {
+	k.fsm.view(func(s *state.State) {
+		marks := s.Mark(func(n block.NodeID) bool { return n == id }, nil)
+		trash, _ := s.Trash()
+		for _, v := range trash {
+			if on, _ := s.Of(v.ID).On(&marks); on > 0 {
+				names = append(names, v.Name)
+			}
+		}
+	})
+	return names
+}
+
 // destroy deletes a deleted volume for good.
 func (d *duties) destroy(ctx context.Context, v metadata.Volume, why string) error {
 	_, err := d.propose(ctx, &pb.Command{Event: done("volume "+v.Name, "was deleted, and is gone for good now: %s", why), Body: &pb.Command_DeleteVolume{DeleteVolume: &pb.DeleteVolume{
