@@ -109,7 +109,7 @@ func (d digestJSON) verdict(volume string, pg block.PGIndex) error {
 	switch {
 	case len(differing) > 0:
 		return block.Errorf(block.Mismatch, "copies of group %v of volume %s differ at %s from the first one: %s", pg, volume, d.At, strings.Join(differing, ", "))
-	case len(mute) > 0 && len(mute) >= len(d.Copies)-1:
+	case len(mute) > 0 && len(mute) == len(d.Copies):
 		return block.Errorf(block.Unavailable, "group %v of volume %s: no copies were compared; try again when all nodes answer, or while less is written", pg, volume)
 	case len(mute) > 0:
 		return block.Errorf(block.Unavailable, "group %v of volume %s: not compared: %s; the others are equal; try again when those answer", pg, volume, strings.Join(mute, ", "))

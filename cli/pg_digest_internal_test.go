@@ -20,6 +20,7 @@ func TestDigestVerdict(t *testing.T) {
 		{[]copyJSON{same, same}, nil, ""},
 		{[]copyJSON{same, other, mute}, block.Mismatch, "differ at 7 from the first one: b1 in 1 place"},
 		{[]copyJSON{same, mute, mute}, block.Unavailable, "not compared: c1, c1; the others are equal"},
+		{[]copyJSON{mute, mute}, block.Unavailable, "no copies were compared"},
 	} {
 		err := digestJSON{At: "7", Copies: c.copies}.verdict("v", 0)
 		if !errors.Is(err, c.kind) || err != nil && !strings.Contains(err.Error(), c.want) {

@@ -104,7 +104,7 @@ const (
 	// smallFile is the smallest length that log files have by themselves, but on tiny disks.
 	smallFile = 16 * block.MiB
 	// tinyFile is the smallest there.
-	tinyFile = block.MiB
+	tinyFile = 2 * block.MiB
 )
 
 // fileSizeFor is the length of log files on a disk of that capacity: so long

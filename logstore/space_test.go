@@ -97,7 +97,7 @@ func TestFilesFitTheDisk(t *testing.T) {
 	for capacity, want := range map[block.ByteCount]block.ByteCount{
 		0: 256 * block.MiB, 128 * block.GiB: 256 * block.MiB, block.TiB: 256 * block.MiB, 127 * block.GiB: 128 * block.MiB,
 		20 * block.GiB: 32 * block.MiB, 8 * block.GiB: 16 * block.MiB, block.GiB: 16 * block.MiB,
-		512 * block.MiB: 16 * block.MiB, 256 * block.MiB: 8 * block.MiB, 96 * block.MiB: 2 * block.MiB, 16 * block.MiB: block.MiB,
+		512 * block.MiB: 16 * block.MiB, 256 * block.MiB: 8 * block.MiB, 96 * block.MiB: 2 * block.MiB, 16 * block.MiB: 2 * block.MiB,
 	} {
 		if got := fileSizeFor(capacity); got != want {
 			t.Errorf("%v: files of %v, want %v", capacity, got, want)
