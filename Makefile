@@ -36,10 +36,14 @@ SIDE_BY_SIDE  ?= 6
 # and these have to keep up with the daemons that they start.
 # Nor is there anything to watch in packages without goroutines: those whose tests compute for long run without it.
 PURE_PACKAGES := ./logstore/places ./metadata/state ./metadata/steward ./volume/quorum ./wire
+# These wait for nothing either, and keep the race detector: its builds check invariants, too.
+CHECKED_PACKAGES := ./console/page ./logstore/chain ./logstore/ckpt ./logstore/format ./logstore/hydration ./logstore/index ./logstore/reclaim \
+	./metadata/advice ./metadata/placement ./metadata/setting ./metadata/upkeep ./s3sync/journal ./s3sync/pack \
+	./segmentd/pull ./segmentd/segment ./volume/pg ./volume/rmw ./volume/seal
 # Those whose tests take longest come first, so that two go on to the end. Metadata members elect a leader again and
 # again, and have to answer each other in time: their tests come when all others are over.
-RACE_PACKAGES  = $(shell $(GO) list ./volume ./s3sync/view ./logstore ./... | grep -v -e '/integration' -e '/internal/lint' -e '/raftnode$$' $(PURE_PACKAGES:./%=-e '/%$$'))
-PLAIN_PACKAGES = $(shell $(GO) list ./integration/... | grep -v -e '/integration/vm' -e '/integration/torture')
+RACE_PACKAGES  = $(shell $(GO) list ./volume ./s3sync/view ./logstore ./... | grep -v -e '/integration' -e '/internal/lint' -e '/raftnode$$' $(patsubst ./%,-e '/%$$',$(PURE_PACKAGES) $(CHECKED_PACKAGES)))
+PLAIN_PACKAGES = $(shell $(GO) list ./integration/... | grep -v -e '/integration/vm' -e '/integration/torture' -e '/integration/sim')
 TEST_TIMEOUT  ?= 20m
 FUZZTIME      ?= 30s
 
@@ -105,8 +109,8 @@ test: deps fmt lint test-alerts test-race test-rest ## everything that CI runs
 # Metadata members, what crosses the test of a torture, and an emulated guest have to be in time. What only computes
 # has no more of the processors than they leave, and gives them back at once.
 .PHONY: test-rest
-test-rest: ## test-members, test-torture, the mutants of daemons and test-vm; what they leave of the processors goes to the other mutants and test-long
-	@chrt --idle 0 $(MAKE) --no-print-directory mutants test-long BY=machines & computed=$$!; \
+test-rest: ## test-members, test-torture, the mutants of daemons and test-vm; what they leave of the processors goes to the other mutants, test-long and test-pure
+	@chrt --idle 0 $(MAKE) --no-print-directory mutants test-long test-pure BY=machines & computed=$$!; \
 	$(MAKE) --no-print-directory test-members test-torture mutants test-vm BY=daemons; intime=$$?; \
 	wait $$computed && exit $$intime
 
@@ -142,16 +146,20 @@ test-alerts: ## promtool tries the alerts of deploy/, and reads what its dashboa
 # A program under the race detector sleeps a second when it ends, unless told
 # otherwise; scripts run the command hundreds of times.
 .PHONY: test-race
-test-race test-members: export GORACE = atexit_sleep_ms=50
-test-race: ## go test -race on the product's packages; beside it, for they mostly wait, test-ext4 and all that is tested from outside
+test-race test-members test-pure: export GORACE = atexit_sleep_ms=50
+test-race: ## go test -race on the product's packages that have goroutines; beside it, for they mostly wait, test-ext4 and all that is tested from outside
 	$(GO) build -race ./... && $(GO) build -race -ldflags '-X main.version=v-test' -o $(RACE_BINARY) .
 	@$(TEST) -p 2 -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) -skip '$(SHOWS)|$(RACE_TESTS)' $(PLAIN_PACKAGES) & outside=$$!; \
 	$(TEST) -race -p 2 -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) -skip '$(EXT4_TEST)|$(RACE_TESTS)' $(RACE_PACKAGES); inside=$$?; \
 	SEXTANT_BINARY=$(RACE_BINARY) $(TEST) -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) -run '$(RACE_TESTS)' ./cli ./integration & scripts=$$!; \
-	$(TEST) -timeout $(TEST_TIMEOUT) $(PURE_PACKAGES) || inside=$$?; \
 	$(EXT4) || inside=$$?; \
 	wait $$scripts || inside=$$?; \
 	wait $$outside && exit $$inside
+
+.PHONY: test-pure
+test-pure: ## the tests that only compute
+	$(TEST) -timeout $(TEST_TIMEOUT) $(PURE_PACKAGES) ./integration/sim
+	$(TEST) -race -timeout $(TEST_TIMEOUT) $(CHECKED_PACKAGES)
 
 .PHONY: test-members
 test-members: ## go test -race on the metadata members

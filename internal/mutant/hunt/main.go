@@ -78,12 +78,12 @@ var (
 		mutant.RoundsAlike:      {"logstore/hydration", rules},
 		mutant.RoundUnmissed:    {"logstore/hydration", rules},
 
-		mutant.ManyGivenUp:      {"metadata/steward", nil},
-		mutant.OneWitness:       {"metadata/steward", nil},
-		mutant.MoveDegraded:     {"metadata/steward", nil},
-		mutant.ReturnUnnoticed:  {"metadata/steward", nil},
-		mutant.RoomTwice:        {"metadata/steward", nil},
-		mutant.NeverEven:        {"metadata/steward", nil},
+		mutant.ManyGivenUp:      {"metadata/steward", []string{"-test.run", "^TestH6"}},
+		mutant.OneWitness:       {"metadata/steward", []string{"-test.run", "^TestH7"}},
+		mutant.MoveDegraded:     {"metadata/steward", []string{"-test.run", "^TestH5"}},
+		mutant.ReturnUnnoticed:  {"metadata/steward", []string{"-test.run", "^TestH9"}},
+		mutant.RoomTwice:        {"metadata/steward", []string{"-test.run", "^TestH30"}},
+		mutant.NeverEven:        {"metadata/steward", []string{"-test.run", "^TestH14"}},
 		mutant.ZoneReached:      {"metadata/steward", []string{"-test.run", "^TestH28"}},
 		mutant.KeeperTakesOver:  {"metadata/raftnode", []string{"-test.run", "^TestH1Keeper"}},
 		mutant.KeeperUnfenced:   {"metadata/raftnode", []string{"-test.run", "^TestH2Nobody"}},
@@ -145,6 +145,9 @@ var (
 	}
 )
 
+// patient are mutants that die only when a test has waited for half a minute. They are hunted first, beside the others.
+var patient = []mutant.Mutant{mutant.RepeatRefused, mutant.TermUnheard, mutant.FormerStays}
+
 // preys has a line for each mutant: its own tests hunt it, if it has any, else those for many.
 func preys() (all []prey) {
 	hunt := func(mutants []mutant.Mutant, rounds ...hunter) {
@@ -171,6 +174,7 @@ func preys() (all []prey) {
 	hunt(mutant.OfPast(), returns, worlds)
 	hunt(slices.Concat(mutant.Covered(), mutant.OfGateway(), mutant.OfRepair(), mutant.OfOrigin()))
 	hunt(mutant.OfMembers(), members)
+	slices.SortStableFunc(all, func(a, b prey) int { return slices.Index(patient, b.mutant) - slices.Index(patient, a.mutant) })
 	return all
 }
 
