@@ -23,6 +23,9 @@ import (
 // is in Damage and in each segment's State. A torn tail is not damage: what was
 // being written when the power went had not been acknowledged.
 func Open(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (*Store, error) {
+	if cfg.FileSize == 0 && fileSizeFor(cfg.Capacity) < smallFile {
+		cfg.FileSize = max(fileSizeFor(cfg.Capacity), min(longestFile(fsys, dir), smallFile))
+	}
 	cfg, err := cfg.normal()
 	if err != nil {
 		return nil, err
@@ -46,6 +49,19 @@ func Open(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (*Store, error
 	}
 	s.start()
 	return s, nil
+}
+
+// longestFile is the length of the longest log file in dir; 0 if there is none. A tiny disk keeps the length that an older
+// build gave its files: what lives in one of them would not fit into a reserve of shorter ones. Errors show at the opening.
+func longestFile(fsys vfs.FS, dir string) (longest block.ByteCount) {
+	names, _ := fsys.List(dir)
+	for _, name := range names {
+		if _, ok := format.ParseName(format.LogPrefix, name); ok {
+			size, _ := fsys.Stat(path.Join(dir, name))
+			longest = max(longest, size-size%block.Size)
+		}
+	}
+	return longest
 }
 
 func newStore(fsys vfs.FS, dir string, disk block.DiskID, cfg Config, lock interface{ Close() error }) *Store {

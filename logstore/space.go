@@ -72,7 +72,9 @@ type Space struct {
 	// reserve, and the file that cleaning fills.
 	Reserved block.ByteCount
 	// Free can be written without cleaning.
-	Free  block.ByteCount
+	Free block.ByteCount
+	// Room: records with payload may take another log file. Free does not tell: it counts the unused ends of files.
+	Room  bool
 	Level SpaceLevel
 	// PlaceUpTo is up to how many percent of live bytes new segments are taken.
 	PlaceUpTo int
@@ -198,6 +200,7 @@ func (s *Store) Space() Space {
 	f.capacity = s.allocator.limit()
 	was := SpaceLevel(s.level.Load())
 	sp := f.space(was)
+	sp.Room = takeClient.mayTake(s.allocator.room())
 	_, memory := s.IndexMemory()
 	sp.crowd(was, memory, s.cfg.IndexLimit, f.limits)
 	s.level.Store(uint32(sp.Level))

@@ -92,6 +92,24 @@ func TestReserveIsNotForClients(t *testing.T) {
 	}
 }
 
+// TestTinyDiskKeepsItsFiles: only a new one gets files so short that it has a whole reserve. Clients may take a file
+// as long as that is left.
+func TestTinyDiskKeepsItsFiles(t *testing.T) {
+	const capacity = 64 * block.MiB
+	for former, want := range map[block.ByteCount]block.ByteCount{0: tinyFile, smallFile: smallFile} {
+		disk := newDisk()
+		if err := open(t, disk, Config{Capacity: capacity, FileSize: former}).Close(); err != nil {
+			t.Fatal(err)
+		}
+		if s := open(t, disk, Config{Capacity: capacity}); s.FileSize() != want || !s.Space().Room {
+			t.Errorf("its files had %v, and new ones have %v: %+v", former, s.FileSize(), s.Space())
+		}
+	}
+	if s := open(t, newDisk(), Config{Capacity: smallFile, FileSize: smallFile}); s.Space().Room {
+		t.Errorf("its only file is taken, and it has %+v", s.Space())
+	}
+}
+
 // Small disks have small files, so that the reserve is a small part of them.
 func TestFilesFitTheDisk(t *testing.T) {
 	for capacity, want := range map[block.ByteCount]block.ByteCount{

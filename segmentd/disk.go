@@ -122,7 +122,7 @@ func (d *disk) lookForRoom() {
 	space, r := d.store.Space(), &d.room
 	r.appended.Store(0)
 	r.step.Store(uint64(space.Capacity / lookShare))
-	r.judge(d.cfg.Clock.Now(), space, d.store.FileSize())
+	r.judge(d.cfg.Clock.Now(), space)
 	if was := logstore.SpaceLevel(r.level.Swap(uint32(space.Level))); was != space.Level {
 		d.cfg.Logger.Warn("how full the disk is has changed", "from", was, "to", space.Level,
 			"live", space.Live.String(), "capacity", space.Capacity.String(), "for_memory", space.Crowded)

@@ -172,7 +172,7 @@ func TestS3ShortOfRoomForLongIsFull(t *testing.T) {
 	var r room
 	says := func(step string, after time.Duration, space logstore.Space, want bool) {
 		t.Helper()
-		if r.judge(now.Add(after), space, logstore.DefaultFileSize); r.full.Load() != want {
+		if r.judge(now.Add(after), space); r.full.Load() != want {
 			t.Errorf("%s: full is %v", step, r.full.Load())
 		}
 	}
@@ -184,6 +184,11 @@ func TestS3ShortOfRoomForLongIsFull(t *testing.T) {
 	says("for long", shortGrace, none, true)
 	says("something is free", shortGrace, some, false)
 	says("and stays so", 2*shortGrace, none, false)
+	r.refused(now, block.Errorf(block.NoSpace, "no file"))
+	large := logstore.Space{Capacity: block.TiB, Free: block.GiB}
+	says("only the ends of files are free", shortGrace, large, true)
+	large.Room = true
+	says("cleaning has freed a file, and rests", shortGrace, large, false)
 	some.Level = logstore.SpaceFull
 	says("much is live", 2*shortGrace, some, true)
 }

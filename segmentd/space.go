@@ -19,7 +19,7 @@ const (
 	// are held (B5), not failed.
 	shortGrace = 3 * time.Second
 	// roomShare is which part of the capacity must be free for that to be
-	// over, or one log file if that is less: while nobody writes, cleaning frees no more.
+	// over. A log file for clients does, too: while nobody writes, cleaning frees no more.
 	roomShare = 64
 )
 
@@ -33,10 +33,10 @@ type room struct {
 	step     atomic.Uint64 // after how many of them the next look is due
 }
 
-// judge decides whether the disk is full, whose log has files of such a length.
-func (r *room) judge(now time.Time, space logstore.Space, file block.ByteCount) {
+// judge decides whether the disk is full.
+func (r *room) judge(now time.Time, space logstore.Space) {
 	short := r.short.Load()
-	if short != 0 && space.Free >= min(space.Capacity/roomShare, file) {
+	if short != 0 && (space.Room || space.Free >= space.Capacity/roomShare) {
 		r.short.CompareAndSwap(short, 0)
 		short = 0
 	}
