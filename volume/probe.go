@@ -3,6 +3,8 @@ package volume
 import (
 	"errors"
 	"net"
+	"syscall"
+	"time"
 
 	"github.com/sextantdisk/sextant/wire"
 )
@@ -11,7 +13,10 @@ import (
 // retries for many minutes those to a machine that has lost its power. The gateway would vouch for that node (H7), and
 // call its copies complete (H5), so nobody would make them anew.
 
-// probe greets the daemon anew, in the background, unless that is under way. If it does not answer in time, and has sent
+// probePause follows each greeting.
+const probePause = 2 * time.Second
+
+// probe greets the daemon anew, in the background, unless that is under way. If it stays mute, and has sent
 // nothing else meanwhile, the record connection ends. One that refuses the greeting lives.
 func (l *link) probe() {
 	w := l.out.Load()
@@ -24,16 +29,21 @@ func (l *link) probe() {
 		nc, _, err := l.dial(l.pool.ctx, wire.ForReads)
 		if err == nil {
 			nc.Close()
-			select { // a daemon that lives may be asked about for hours
-			case <-l.pool.ctx.Done():
-			case <-l.pool.cfg.Clock.After(dialTimeout):
-			}
-			return
 		}
-		var late net.Error
-		if errors.As(err, &late) && late.Timeout() && l.fetches.Load() == before {
+		select { // a daemon that lives may be asked about for hours
+		case <-l.pool.ctx.Done():
+			return
+		case <-l.pool.cfg.Clock.After(probePause):
+		}
+		if mute(err) && l.fetches.Load() == before {
 			l.log.Warn("daemon does not answer, connection given up", "err", err)
 			hangUp(w.nc)
 		}
 	})
+}
+
+// mute reports whether a call has had no answer from the daemon's machine, or none from the daemon.
+func mute(err error) bool {
+	var late net.Error
+	return errors.As(err, &late) && late.Timeout() || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH)
 }
