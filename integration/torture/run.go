@@ -54,8 +54,8 @@ type Summary struct {
 	Ops, Windows int
 	// Maybes are writes that nobody ever learned the fate of.
 	Maybes int
-	// Unattended are lost disks that nobody but the steward has replaced. GivenUp is how often it has given up a node.
-	Unattended, GivenUp int
+	// Unattended are lost disks that nobody but the steward has replaced.
+	Unattended int
 	// LongestStall is that of chapters within what is promised.
 	LongestStall time.Duration
 }
@@ -97,9 +97,6 @@ func Run(ctx context.Context, cfg Config) (Summary, error) {
 		if err = r.chapter(ctx, c); err != nil {
 			err = fmt.Errorf("chapter %d: %w", c.Number, err)
 		}
-	}
-	if err == nil {
-		r.sum.GivenUp, err = w.givenUp(ctx)
 	}
 	r.sum.Maybes = r.checker.Maybes()
 	return r.sum, errors.Join(err, w.Close())

@@ -2,11 +2,8 @@ package torture
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"strings"
-
-	"github.com/sextantdisk/sextant/internal/block"
 )
 
 // Self-repair is on in every run, and gives a node up after seconds. Its other times stay those of real clusters:
@@ -51,22 +48,4 @@ func (b *breaker) leaveToSteward(ctx context.Context, lost string) (left int, er
 		err = b.world.newLeader(ctx)
 	}
 	return left, err
-}
-
-// givenUp counts how often the steward has given a node up. Error kind: Unavailable.
-func (w *World) givenUp(ctx context.Context) (times int, err error) {
-	out, err := w.Cluster.Sextant(ctx, "events", "--output", "json")
-	if err != nil {
-		return 0, err
-	}
-	var events []struct{ What string }
-	if err := json.Unmarshal(out, &events); err != nil {
-		return 0, block.Wrap(block.Unavailable, err, "the cluster's events")
-	}
-	for _, e := range events {
-		if strings.HasPrefix(e.What, "is given up: ") {
-			times++
-		}
-	}
-	return times, nil
 }

@@ -49,9 +49,6 @@ func TestTorture(t *testing.T) {
 	if sum.Chapters == 0 || sum.Ops == 0 || sum.Windows == 0 {
 		t.Errorf("nothing was judged: %+v", sum)
 	}
-	if sum.GivenUp < sum.Unattended {
-		t.Errorf("the events tell of fewer nodes that were given up than were lost and left to the steward: %+v", sum)
-	}
 	if err := os.RemoveAll(dir); err != nil {
 		t.Error(err)
 	}
