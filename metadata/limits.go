@@ -52,6 +52,8 @@ const (
 	// Level is the newest level of a cluster that this program knows. All members
 	// agree on the one in force; package state has what each brings.
 	Level = 6
+	// RepairLevel is the agreed level from which on copies are made anew without a person.
+	RepairLevel = 5
 	// CardLevel is the agreed level from which on segments keep cards. Segment daemons of
 	// before cannot read them, and may be started again until then.
 	CardLevel = 5

@@ -137,6 +137,8 @@ func (k *view) begins(gone []disk) string {
 	for i := range k.Settings {
 		switch s := &k.Settings[i]; {
 		case s.Name != setting.RepairAfter.Name:
+		case k.Status.Level < metadata.RepairLevel:
+			return "They are not made anew without a person until the upgrade of the cluster is over."
 		case s.Value == 0:
 			return "They are not made anew without a person: the setting repair-after is off."
 		default:

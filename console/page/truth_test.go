@@ -66,6 +66,7 @@ func TestRepairTellsWhatIsMissing(t *testing.T) {
 			"all is well":            {"healthy", nil, []string{"Nothing to repair"}},
 			"three disks are silent": {"gone", nil, []string{nothing, "21,075 copies missing", "They are on a1 (silent), b1", "They are not made anew: 3 of 12 machines got into trouble together, which looks like one cause (network, power, a limit)."}},
 			"only a person repairs":  {"healthy", func(k *page.Known) { repairAfter(0)(k); fails(k) }, []string{nothing, "the setting repair-after is off", "not gone for"}},
+			"in an upgrade":          {"healthy", func(k *page.Known) { k.Status.Level = 4; fails(k) }, []string{nothing, "until the upgrade of the cluster is over", "not gone for"}},
 			"a disk has failed":      {"healthy", fails, []string{nothing, "7,025 copies missing", "a4 (disk failed)", "gone for 20 minutes (setting repair-after)"}},
 			"in maintenance":         {"healthy", node(func(n *metadata.Node) { n.Up, n.Maintenance = false, time.Minute }), []string{nothing, "That is planned", "not repair-after"}},
 			"it was empty":           {"healthy", node(func(n *metadata.Node) { n.Up, n.Segments = false, 0 }), []string{"Nothing to repair"}},

@@ -83,7 +83,7 @@ func (l *loss) problems(volume string) []metadata.Problem {
 			"trim or delete data, or give the full nodes more --capacity; writes work again then")
 	}
 	if l.degraded > 0 {
-		add(false, fmt.Sprintf("%s with fewer than %d complete copies; reads and writes work", block.Counted(l.degraded, "group"), l.of.Copies), "nothing, if nodes are coming back: the copies catch up by themselves; those on nodes that are lost for good are made anew by self-repair, or when you say so (sextant node replace NODE)")
+		add(false, fmt.Sprintf("%s with fewer than %d complete copies; reads and writes work", block.Counted(l.degraded, "group"), l.of.Copies), "nothing, if nodes are coming back: the copies catch up by themselves; those on nodes that are lost for good have to be replaced, unless self-repair does so (sextant node replace NODE)")
 	}
 	return all
 }

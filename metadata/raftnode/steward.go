@@ -233,10 +233,10 @@ func (s *forCluster) takeBack(ctx context.Context, id block.NodeID) error {
 	var n metadata.Node
 	var err error
 	s.fsm.view(func(st *state.State) { n, err = st.Node(id) })
+	s.overseer.spare(id)
 	if err != nil || !n.GivenUp {
 		return err
 	}
-	s.overseer.spare(id)
 	_, err = s.propose(ctx, &pb.Command{Body: &pb.Command_GiveUpNodes{GiveUpNodes: &pb.GiveUpNodes{Nodes: []string{string(id)}, Back: true}}})
 	return err
 }

@@ -88,7 +88,7 @@ const (
 	// FourthZoneLevel is from when on a copy may move to a zone of its own.
 	FourthZoneLevel = 5
 	// RepairLevel is from when on copies are made anew without a person.
-	RepairLevel = 5
+	RepairLevel = metadata.RepairLevel
 	// BalanceLevel is from when on copies move to disks that have more room.
 	BalanceLevel = 5
 	// KeysLevel is from when on volumes can be encrypted. Gateways of before cannot open such a volume.
