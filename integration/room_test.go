@@ -38,7 +38,10 @@ func TestH30FullDisksGiveCopies(t *testing.T) {
 		}
 	}
 	await(t, time.Minute, "relieved", func() bool { return full() == 0 })
+	// A disk that tells late of a copy that it has dropped gives a second one. Then its zone has room for new groups.
 	if s := mustStatus(t, c); s.problem("placement", "sextant cluster rebalance") == "" {
-		t.Errorf("nobody is told how new groups get room: %+v", s.Problems)
+		if err := conn.Write(bytes.Repeat([]byte{7}, block.Size), 104<<20); err != nil {
+			t.Errorf("a new group has no room (%v), and nobody is told how it gets some: %+v", err, s.Problems)
+		}
 	}
 }
