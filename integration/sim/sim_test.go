@@ -52,7 +52,7 @@ func show(t *testing.T, f family, seed uint64) {
 // when the world draws otherwise; each of these also has a test of its own where
 // the rule is kept, which is named here.
 func TestSeedsThatFailed(t *testing.T) {
-	for seed, why := range map[uint64]string{
+	byHand.repeat(t, map[uint64]string{
 		180:           "a group placed lately was taken for empty: pg TestR14OnlyTimeEndsTheWaitForWhoTakesTheGroupForEmpty",
 		358:           "a former gateway read from a segment that had left: pg TestR14SegmentThatLeftMayServeAFormerWriter",
 		68:            "a damaged copy of an idle group stayed damaged: pg TestS2DamagedMemberOfAnIdleGroupIsTold",
@@ -75,10 +75,23 @@ func TestSeedsThatFailed(t *testing.T) {
 		753130929513:  "an opening waited for a record that had rotten long before its branch began: pull TestR20ADeadBranchIsLeftWhereItBegan",
 		844210298308:  "a process that fell asleep twice found its mail in another order: the world's own mistake (postpone)",
 		191575259014:  "what settled while a hydration began was lost: logstore TestR22NothingSettlesWhileAHydrationBegins",
-	} {
+	})
+}
+
+// TestSeedsThatFailedWithTheSteward does the same for worlds in which nobody but the steward replaces copies.
+func TestSeedsThatFailedWithTheSteward(t *testing.T) {
+	bySteward.repeat(t, map[uint64]string{
+		486738280892: "a group began to leave a zone out just after two other disks were lost: steward TestH28BackAgain",
+	})
+}
+
+// repeat runs the worlds of seeds, each of which has failed for a reason.
+func (f family) repeat(t *testing.T, seeds map[uint64]string) {
+	t.Helper()
+	for seed, why := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			if _, err := byHand.world(seed); err != nil {
-				t.Errorf("%s: %v\nrepeat: make sim SEED=%d", why, err, seed)
+			if _, err := f.world(seed); err != nil {
+				t.Errorf("%s: %v\nrepeat: %s", why, err, f.again(seed))
 			}
 		})
 	}

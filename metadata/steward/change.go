@@ -24,7 +24,7 @@ func (r *round) judgeChanges() {
 		for k := range changing {
 			pg := &changing[k]
 			joining, replaces := pg.Joining()
-			if r.plan.Orders() < ordersMost && (replaces && r.vain(v, pg, joining.Node) || r.goneAgain(v, pg)) {
+			if r.plan.Orders() < ordersMost && (replaces && r.vain(v, pg, joining.Node) || r.goneAgain(v, pg) || r.backAgain(v, pg)) {
 				r.plan.Cancel = append(r.plan.Cancel, Cancel{v.Volume, *pg})
 				continue
 			}

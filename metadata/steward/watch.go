@@ -169,6 +169,12 @@ func (w *Watch) Hear(now time.Duration, said metadata.Reached) {
 	}
 }
 
+// staysBack reports whether a node has been without trouble for as long as a zone has to be (H28).
+func (w *Watch) staysBack(now time.Duration, id block.NodeID) bool {
+	m := w.of(id)
+	return !m.trouble && now-max(m.since, w.began) >= w.times().Back
+}
+
 // flaps reports whether a node was in trouble again and again within the last hour.
 func (m *memory) flaps() bool {
 	n := len(m.before)

@@ -34,16 +34,16 @@ func (r *round) judgeZones() {
 	if r.rules.ReduceAfter == 0 {
 		return
 	}
-	for _, zone := range r.zones() {
+	for _, zone := range zonesOf(r.nodes) {
 		if r.stayedSilent(zone) {
 			r.leaveOut(zone)
 		}
 	}
 }
 
-func (r *round) zones() (all []block.Zone) {
-	for i := range r.nodes {
-		all = append(all, r.nodes[i].Zone)
+func zonesOf(nodes []metadata.Node) (all []block.Zone) {
+	for i := range nodes {
+		all = append(all, nodes[i].Zone)
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
@@ -105,10 +105,7 @@ func (r *round) lacksOnly(v *Volume, pg *metadata.PGConfig, may func(int) bool) 
 
 // takeZonesBack has groups take back what they have left out without a person.
 func (r *round) takeZonesBack() {
-	there := r.agreed.Mark(func(id block.NodeID) bool {
-		n, m := r.byID[id], r.w.of(id)
-		return n != nil && !m.trouble && r.now-max(m.since, r.w.began) >= r.w.times().Back
-	}, nil)
+	there := r.agreed.Mark(func(id block.NodeID) bool { return r.byID[id] != nil && r.w.staysBack(r.now, id) }, nil)
 	for i := range r.volumes {
 		v := &r.volumes[i]
 		for index := range r.groups.returned(v.ID, there) {
@@ -175,6 +172,29 @@ func (r *round) hasTime(pg *metadata.PGConfig) bool {
 func (r *round) takesOver(id block.NodeID) bool {
 	n := r.byID[id]
 	return n == nil || n.Health.Pulls.Left > 0
+}
+
+// backAgain reports whether a group that has begun to leave a zone out is to keep it after all. The zone is back, and
+// either too few of the other copies are left to finish, or they have not finished for long. They may have been lost
+// just before the change began: a gateway tells of that a moment later.
+func (r *round) backAgain(v *Volume, pg *metadata.PGConfig) bool {
+	if !pg.Own || !pg.Reducing() {
+		return false
+	}
+	rest, there, long := pg.Sets[1], 0, true
+	for i := range pg.Segments {
+		switch node := pg.Segments[i].Node; {
+		case slices.Contains(rest, i):
+			if !r.w.of(node).trouble {
+				there++
+			}
+		case r.w.of(node).trouble:
+			return false
+		default:
+			long = long && r.w.staysBack(r.now, node)
+		}
+	}
+	return long || there < v.Quorum.Of(len(rest)).Write
 }
 
 // goneAgain reports whether a zone that a group takes back is in trouble again for long, or writes wait for it

@@ -180,6 +180,39 @@ func TestH28GoneAgainWithAnother(t *testing.T) {
 	}
 }
 
+// TestH28BackAgain: the zone comes back while a group has yet to finish leaving it out. The group keeps the zone at once
+// if the others are too few to finish, and else after five minutes. What a person has begun stays.
+func TestH28BackAgain(t *testing.T) {
+	for what, day := range map[string]struct {
+		lost, back []block.NodeID
+		after      time.Duration
+		byHand     bool
+		keeps      bool
+	}{
+		"two others are lost":         {lost: []block.NodeID{"a1", "b1"}, back: zoneC, after: 2 * time.Second, keeps: true},
+		"three others may finish":     {lost: []block.NodeID{"a1"}, back: zoneC, after: 4 * time.Minute},
+		"three others do not finish":  {lost: []block.NodeID{"a1"}, back: zoneC, after: 6 * time.Minute, keeps: true},
+		"half of the zone is no help": {lost: []block.NodeID{"a1", "b1"}, back: zoneC[:1], after: 6 * time.Minute},
+		"a person has begun it":       {lost: []block.NodeID{"a1", "b1"}, back: zoneC, after: 6 * time.Minute, byHand: true},
+	} {
+		c := withoutZoneC(t, 1)
+		if day.byHand {
+			c.ok(&pb.Command{Body: &pb.Command_BeginReduce{BeginReduce: &pb.BeginReduce{Group: about(c.group(0)), Zone: "c"}}})
+		}
+		c.pass(time.Second, nil)
+		c.fall(day.lost...)
+		c.pass(time.Minute, nil)
+		if !c.group(0).Reducing() {
+			t.Fatalf("%s: zone c is away, and %+v", what, c.group(0))
+		}
+		c.comeBack(day.back...)
+		c.pass(day.after, nil)
+		if pg := c.group(0); pg.Reduced() || pg.Reducing() == day.keeps {
+			t.Errorf("%s, and after %v: %+v", what, day.after, pg)
+		}
+	}
+}
+
 // TestH28ZoneIsTakenBackThoughACopyIsLost: a group that goes on without the zone has lost another copy. It
 // can be made anew only when the zone is taken back, which has to have caught up by then.
 func TestH28ZoneIsTakenBackThoughACopyIsLost(t *testing.T) {
