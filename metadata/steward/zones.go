@@ -125,8 +125,9 @@ func (r *round) takeZonesBack() {
 }
 
 // mayReturn reports whether a group can take back what it has left out: all its other copies are complete, or
-// a write quorum of them is, and those that come back have caught up. Writes may need one of these at once.
+// a read quorum of them is, and those that come back have caught up. Writes may need these at once.
 // A copy that is lost meanwhile, or always lags, must not keep the zone out: it is replaced only afterwards.
+// A read quorum is enough to finish the change (R29), and without a write quorum only the zone brings writes back.
 func (r *round) mayReturn(v *Volume, pg *metadata.PGConfig) bool {
 	if r.lacksOnly(v, pg, pg.Out) {
 		return true
@@ -141,7 +142,7 @@ func (r *round) mayReturn(v *Volume, pg *metadata.PGConfig) bool {
 			complete++
 		}
 	}
-	return known && complete >= v.Quorum.Of(rest).Write
+	return known && complete >= v.Quorum.Of(rest).Read
 }
 
 // returningMost bounds the copies on a node that groups take back at a time. While these have much to take over

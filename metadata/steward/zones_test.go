@@ -233,16 +233,22 @@ func TestH28ZoneIsTakenBackThoughACopyIsLost(t *testing.T) {
 	if c.reduced() != 0 || c.on("a1") != 0 || c.on("a3") != 1 {
 		t.Errorf("zone c is back, and %+v", c.group(0))
 	}
-	c = withoutZoneC(t, 1)
-	c.pass(2*time.Second, func(steward.Plan) { c.finish() })
-	c.fall("a1", "b1")
-	c.pass(time.Minute, nil)
-	c.comeBack(zoneC...)
-	c.pass(6*time.Minute, func(p steward.Plan) {
-		if len(p.Restore) > 0 {
-			t.Fatalf("two of four are complete, and %+v", p)
+}
+
+// TestH28ZoneIsTakenBackWhenWritesWait: two of the four copies are lost, so nothing is written until the zone takes
+// part again. One copy alone cannot prove that the zone has all.
+func TestH28ZoneIsTakenBackWhenWritesWait(t *testing.T) {
+	for _, lost := range [][]block.NodeID{{"a1", "b1"}, {"a1", "a2", "b1"}} {
+		c := withoutZoneC(t, 1)
+		c.pass(2*time.Second, func(steward.Plan) { c.finish() })
+		c.fall(lost...)
+		c.pass(time.Minute, nil)
+		c.comeBack(zoneC...)
+		c.pass(6*time.Minute, nil)
+		if pg := c.group(0); pg.Restoring() != (len(lost) == 2) {
+			t.Errorf("%v are lost, zone c is back, and %+v", lost, pg)
 		}
-	})
+	}
 }
 
 // TestH28ZoneIsGoneForGood: its copies go to a fourth zone, whether groups go on without it or not.
