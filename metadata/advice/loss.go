@@ -118,7 +118,7 @@ func reducedProblems(vs metadata.VolumeStatus, nodes []metadata.Node) []metadata
 		case k.own && there && missing >= 0:
 			do = fmt.Sprintf("nodes of the zone are back: its copies are taken back when those of node %s are there, too; if it is lost for good: sextant node replace %s", nodes[missing].ID, nodes[missing].ID)
 		case k.own && (there || k.zone == ""):
-			do = "nothing: copies are there again, and are taken back soon"
+			do = takenBack(vs, k.zone)
 		case k.own:
 			do = "bring the zone back: it is taken back when it was there for 5 minutes; if it is gone for good: sextant node replace --zone " + string(k.zone)
 		case k.zone == "":
@@ -139,6 +139,23 @@ func reducedProblems(vs metadata.VolumeStatus, nodes []metadata.Node) []metadata
 	}
 	slices.SortFunc(all, func(a, b metadata.Problem) int { return strings.Compare(a.What, b.What) })
 	return all
+}
+
+// takenBack is what to do when the copies that groups have left out without a person are there again. The metadata
+// service takes them back after five minutes, if the group is open and has a read quorum of its other copies (H28).
+func takenBack(vs metadata.VolumeStatus, zone block.Zone) string {
+	do := "nothing: copies are there again, and are taken back soon"
+	lost, _, _ := groupsByLoss(vs)
+	for _, r := range vs.Reduced {
+		switch q := vs.Volume.Quorum.Of(r.Copies); {
+		case !r.Own || r.Zone != zone:
+		case slices.Contains(vs.Unopened, r.PG) || q.Copies-lost[r.PG] < q.Read:
+			return "copies are there again, but too few of the others are left to take them back: start the nodes that are down"
+		case q.Copies-lost[r.PG] < q.Write:
+			do = fmt.Sprintf("copies are there again, and writes wait for them: they are taken back after five minutes, or now with sextant pg restore %s --all", vs.Volume.Name)
+		}
+	}
+	return do
 }
 
 // waitingChanges tells of changes that nobody carries out yet, for none has the volume open. They

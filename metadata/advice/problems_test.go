@@ -499,6 +499,31 @@ func TestZoneIsBackButForANode(t *testing.T) {
 	}
 }
 
+// TestZoneIsBackAndOthersAreLost: nobody is told to do nothing while writes wait.
+func TestZoneIsBackAndOthersAreLost(t *testing.T) {
+	for _, c := range []struct {
+		lost     []block.NodeID
+		unopened []block.PGIndex
+		do       string
+	}{
+		{[]block.NodeID{"a1"}, nil, "nothing: "},
+		{[]block.NodeID{"a1", "c1"}, nil, "now with sextant pg restore v --all"},
+		{[]block.NodeID{"a1", "c1"}, []block.PGIndex{1}, "too few of the others"},
+		{[]block.NodeID{"a1", "a2", "c1"}, nil, "too few of the others"},
+	} {
+		vs := volumeStatus()
+		vs.Reduced, vs.Unopened = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4, Own: true}}, c.unopened
+		for i, node := range c.lost {
+			h := metadata.SegmentHealth{PG: 1, Node: node, State: metadata.Unreachable}
+			h.Segment[0] = byte(1 + i)
+			vs.Unhealthy = append(vs.Unhealthy, h)
+		}
+		if ps := reducedProblems(vs, healthyNodes()); len(ps) != 1 || !strings.Contains(ps[0].Do, c.do) {
+			t.Errorf("%v are lost, groups %v are closed, and what to do is %+v", c.lost, c.unopened, ps)
+		}
+	}
+}
+
 // TestDisksThatFailTogether: what looks like one cause is no reason to give up copies.
 func TestDisksThatFailTogether(t *testing.T) {
 	for name, c := range map[string]struct {
