@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/console/page"
 	"github.com/sextantdisk/sextant/console/page/madeup"
+	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/advice"
 	"github.com/sextantdisk/sextant/metadata/setting"
@@ -162,4 +163,12 @@ func TestNothingIsThere(t *testing.T) {
 			k.Pasts[id] = &page.Past{}
 		}
 	}), "The backup has no state of it yet")
+}
+
+// TestGrowthIsPromisedBelowTheLimit: a person may have made a volume larger than its --max-size.
+func TestGrowthIsPromisedBelowTheLimit(t *testing.T) {
+	v := madeup.States()["healthy"].Status.Volumes[1].Volume
+	for most, want := range map[block.ByteCount]string{v.Geometry.Size * 2: "grows up to", v.Geometry.Size / 2: "not grows up to"} {
+		says(t, most.String(), textOf(t, "healthy", "/volumes/"+v.Name, func(k *page.Known) { k.Status.Volumes[1].Volume.MaxSize = most }), want)
+	}
 }
