@@ -88,11 +88,12 @@ func (r *replica) decays() bool {
 	return r.core != nil && slices.ContainsFunc(r.disk.rot, r.live)
 }
 
-// owes reports whether a version has rotten that is not settled yet, or would not be after
-// a crash. Leaves have what was written over it only when it is, so a segment that lags
-// needs the record.
+// owes reports whether a version has rotten that a segment which lags may need, now or after
+// a crash. Above the floor it needs the record. Below it needs the leaf, and that has the
+// version until what was written over it is settled, too.
 func (r *replica) owes() bool {
-	return slices.ContainsFunc(r.disk.rot, func(v version) bool { return v.lsn > r.disk.floor })
+	d := &r.disk
+	return slices.ContainsFunc(d.rot, func(v version) bool { return v.lsn > d.floor || v.lsn == d.base[v.block] })
 }
 
 // mend takes a block that a gateway has read elsewhere (S2). Nobody waits for the

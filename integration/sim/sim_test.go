@@ -74,6 +74,7 @@ func TestSeedsThatFailed(t *testing.T) {
 		691257287860:  "two of three copies were damaged, more than is promised to be borne: the world's own mistake (mayHurt)",
 		753130929513:  "an opening waited for a record that had rotten long before its branch began: pull TestR20ADeadBranchIsLeftWhereItBegan",
 		844210298308:  "a process that fell asleep twice found its mail in another order: the world's own mistake (postpone)",
+		221039719379:  "of three copies one lagged, one was damaged, and a leaf of the third had rotten: a limit, docs/DURABILITY.md (owes)",
 		191575259014:  "what settled while a hydration began was lost: logstore TestR22NothingSettlesWhileAHydrationBegins",
 	})
 }
