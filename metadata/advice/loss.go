@@ -145,13 +145,15 @@ func reducedProblems(vs metadata.VolumeStatus, nodes []metadata.Node) []metadata
 // service takes them back after five minutes, if the group is open and has a read quorum of its other copies (H28).
 func takenBack(vs metadata.VolumeStatus, zone block.Zone) string {
 	do := "nothing: copies are there again, and are taken back soon"
-	lost, _, _ := groupsByLoss(vs)
+	lost, behind, full := groupsByLoss(vs)
 	for _, r := range vs.Reduced {
-		switch q := vs.Volume.Quorum.Of(r.Copies); {
+		l := loss{of: vs.Volume.Quorum.Of(r.Copies)}
+		l.count(lost[r.PG], behind[r.PG], full[r.PG])
+		switch {
 		case !r.Own || r.Zone != zone:
-		case slices.Contains(vs.Unopened, r.PG) || q.Copies-lost[r.PG] < q.Read:
+		case slices.Contains(vs.Unopened, r.PG) || l.of.Copies-lost[r.PG] < l.of.Read:
 			return "copies are there again, but too few of the others are left to take them back: start the nodes that are down"
-		case q.Copies-lost[r.PG] < q.Write:
+		case l.writesWait > 0:
 			do = fmt.Sprintf("copies are there again, and writes wait for them: they are taken back after five minutes, or now with sextant pg restore %s --all", vs.Volume.Name)
 		}
 	}

@@ -503,24 +503,28 @@ func TestZoneIsBackButForANode(t *testing.T) {
 // TestZoneIsBackAndOthersAreLost: nobody is told to do nothing while writes wait.
 func TestZoneIsBackAndOthersAreLost(t *testing.T) {
 	for _, c := range []struct {
-		lost     []block.NodeID
-		unopened []block.PGIndex
-		do       string
+		lost, behind []block.NodeID
+		unopened     []block.PGIndex
+		do           string
 	}{
-		{[]block.NodeID{"a1"}, nil, "nothing: "},
-		{[]block.NodeID{"a1", "c1"}, nil, "now with sextant pg restore v --all"},
-		{[]block.NodeID{"a1", "c1"}, []block.PGIndex{1}, "too few of the others"},
-		{[]block.NodeID{"a1", "a2", "c1"}, nil, "too few of the others"},
+		{[]block.NodeID{"a1"}, nil, nil, "nothing: "},
+		{[]block.NodeID{"a1", "c1"}, nil, nil, "now with sextant pg restore v --all"},
+		{[]block.NodeID{"a1"}, []block.NodeID{"c1"}, nil, "now with sextant pg restore v --all"},
+		{[]block.NodeID{"a1", "c1"}, nil, []block.PGIndex{1}, "too few of the others"},
+		{[]block.NodeID{"a1", "a2", "c1"}, nil, nil, "too few of the others"},
 	} {
 		vs := volumeStatus()
 		vs.Reduced, vs.Unopened = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4, Own: true}}, c.unopened
-		for i, node := range c.lost {
+		for i, node := range slices.Concat(c.lost, c.behind) {
 			h := metadata.SegmentHealth{PG: 1, Node: node, State: metadata.Unreachable}
+			if i >= len(c.lost) {
+				h.State = metadata.Lagging
+			}
 			h.Segment[0] = byte(1 + i)
 			vs.Unhealthy = append(vs.Unhealthy, h)
 		}
 		if ps := reducedProblems(vs, healthyNodes()); len(ps) != 1 || !strings.Contains(ps[0].Do, c.do) {
-			t.Errorf("%v are lost, groups %v are closed, and what to do is %+v", c.lost, c.unopened, ps)
+			t.Errorf("%v are lost, %v lag, groups %v are closed, and what to do is %+v", c.lost, c.behind, c.unopened, ps)
 		}
 	}
 }
