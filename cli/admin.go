@@ -252,7 +252,7 @@ func volumeCommand() *cli.Command {
 					return err
 				}
 				did(c, "volume %s has %v now; a disk of 'sextant attach' grows within 10 s, other clients see it when they attach anew", v.Name, v.Geometry.Size)
-				if v.MaxSize > 0 && v.MaxSize <= v.Geometry.Size {
+				if v.MaxSize > 0 && !v.Grows() {
 					did(c, "it does not grow by itself any more, for its --max-size is %v; to raise that: sextant volume set %s --max-size SIZE", v.MaxSize, v.Name)
 				}
 				return showVolume(c, v)
@@ -392,7 +392,7 @@ func showVolume(c *cli.Context, v metadata.Volume) error {
 		if j.VerifyReads {
 			row(w, "reads", "are compared with another zone")
 		}
-		if v.MaxSize > v.Geometry.Size {
+		if v.Grows() {
 			row(w, "grows up to", v.MaxSize)
 		} else if v.MaxSize > 0 {
 			row(w, "grows up to", fmt.Sprintf("%v, which it has reached", v.MaxSize))

@@ -229,6 +229,9 @@ func (l Limits) Check() error {
 // Gone reports whether a volume was deleted for good. Its data goes.
 func (v *Volume) Gone() bool { return v.Deleting && v.Trash == 0 }
 
+// Grows reports whether the volume still grows by itself: it has a MaxSize, and has not reached it (H22).
+func (v *Volume) Grows() bool { return v.MaxSize > v.Geometry.Size }
+
 // Origin is what a volume was made from: a moment in the backup of a volume, perhaps of itself. As long
 // as the volume lacks some of its data, it comes from there.
 type Origin struct {

@@ -163,7 +163,7 @@ func (k *view) volumePage(name string, query url.Values) (any, bool) {
 	}
 	shown, pager := cut(lacking(k.Maps[vs.Volume.ID]), p.Link, query)
 	p.Lacking, p.Pager = alike(shown), pager
-	return p, true
+	return &p, true
 }
 
 func volumeLink(name string) string { return "/volumes/" + url.PathEscape(name) }

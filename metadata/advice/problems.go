@@ -275,7 +275,7 @@ func placements(st metadata.Status) []metadata.Problem {
 // placesMore reports whether a volume will have more groups without anybody asking: some are not
 // written yet, or it grows by itself.
 func placesMore(v metadata.Volume) bool {
-	return uint64(v.PGs) < v.Geometry.PGs() || v.MaxSize > v.Geometry.Size
+	return uint64(v.PGs) < v.Geometry.PGs() || v.Grows()
 }
 
 // placementProblem tells what a new group of volumes with such a quorum would
