@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -88,23 +87,24 @@ func Find(name string) (Device, bool, error) {
 // resendAfter is the device's io_timeout, in milliseconds.
 const resendAfter = "2000"
 
+// tuneWithin is how long tune waits for the kernel.
+const tuneWithin = time.Second
+
 // tune sets what the driver's own defaults are bad at (A1): requests that a dead socket has
-// taken with it are sent again when their timer fires, which takes 30 s by default.
+// taken with it are sent again when their timer fires, which takes 30 s by default. If the connection has
+// just died only the caller can bring the requests in flight to an end, so it does not wait for long.
 func (d Device) tune() error {
-	var failed error
-	for _, s := range [...]struct{ name, value string }{{"io_timeout", resendAfter}, {"max_sectors_kb", "1024"}} {
-		if err := d.set(s.name, s.value); err != nil {
-			failed = errors.Join(failed, err)
-		}
-	}
-	// The kernel changes the scheduler when no request is under way. If the connection has just died only
-	// the caller can bring them to an end, so it must not wait.
-	go func() {
-		_ = leaveSockets()
-		_ = d.set("scheduler", "none") // any other one works, too
-	}()
+	failed := within(tuneWithin, aside(func() error {
+		err := errors.Join(d.set("io_timeout", resendAfter), d.drain())
+		aside(func() error { return d.set("scheduler", "none") }) // any other one works, too
+		return err
+	}))
 	return errors.Join(failed, d.announce())
 }
+
+// drain sets the longest request. Linux 6.11 and newer first wait for all requests in flight, also if
+// nothing changes.
+func (d Device) drain() error { return d.set("max_sectors_kb", "1024") }
 
 // tuned reports whether the device has the timeout of A1. Each change of the driver's own timeout sets
 // another one.
@@ -120,16 +120,7 @@ const hastenWithin = 100 * time.Millisecond
 // another one. Newer kernels wait for all requests in flight meanwhile, which need that socket: so
 // nobody waits for them.
 func (d Device) hasten() {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_ = leaveSockets()
-		_ = d.set("io_timeout", resendAfter) // tune follows, and tells of errors
-	}()
-	select {
-	case <-done:
-	case <-time.After(hastenWithin):
-	}
+	_ = within(hastenWithin, aside(func() error { return d.set("io_timeout", resendAfter) })) // tune follows, and tells of errors
 }
 
 // busy reports whether the kernel waits for replies to requests. It does not count flushes.
@@ -157,9 +148,8 @@ func (d Device) announce() error {
 }
 
 // prove reads the first block past the page cache: it returns when the device has carried a
-// request, however long that takes (A3). It needs a goroutine of its own, which ends its thread.
+// request, however long that takes (A3).
 func (d Device) prove() error {
-	_ = leaveSockets() // where that is forbidden, the read tells all the same
 	f, err := os.OpenFile(d.Path(), os.O_RDONLY|syscall.O_DIRECT, 0)
 	if err != nil {
 		return err
@@ -172,28 +162,6 @@ func (d Device) prove() error {
 	defer func() { _ = unix.Munmap(room) }()
 	_, err = f.ReadAt(room, 0)
 	return err
-}
-
-// leaveSockets gives the calling thread descriptors of its own, with no sockets among them. A
-// thread for which the kernel has a request wait outlives its process when that is killed. It would
-// keep the socket by which helpers keep each other away, and the next one could not begin (A10).
-func leaveSockets() error {
-	all, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		return err
-	}
-	runtime.LockOSThread() // for good: no other goroutine may have this thread
-	if err := unix.Unshare(unix.CLONE_FILES); err != nil {
-		return err
-	}
-	for _, e := range all {
-		fd, err := strconv.Atoi(e.Name())
-		var st unix.Stat_t
-		if err == nil && unix.Fstat(fd, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFSOCK {
-			_ = unix.Close(fd) // this thread's copy
-		}
-	}
-	return nil
 }
 
 // Uses are what keeps a device from being detached: where it is mounted, swap, other devices on

@@ -32,9 +32,7 @@ func (r refusing) Patience(nbdlink.Index, string, time.Duration) error { return 
 func (r refusing) Disconnect(nbdlink.Index) error                      { return r.err }
 func (r refusing) Dead() <-chan nbdlink.Index                          { return nil }
 func (r refusing) Expire(nbdlink.Index, string, time.Duration) error   { return nil }
-func (r refusing) Resize(nbdlink.Index, string, block.ByteCount, time.Duration) error {
-	return r.err
-}
+func (r refusing) Resize(nbdlink.Index, string, block.ByteCount) error { return r.err }
 
 // wantRefusal attaches vol1: that fails with an error of that kind, and a message that matches.
 func wantRefusal(t *testing.T, cfg Config, kind block.Kind, message string) {

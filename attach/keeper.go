@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	// sizeEvery is how often it is asked whether the volume has grown (A8).
-	sizeEvery = 10 * time.Second
 	// goneFor is for how long all gateways have to say that there is no such volume before its
 	// requests fail: it does not come back.
 	goneFor = 15 * time.Second
@@ -31,7 +29,7 @@ type Driver interface {
 	Check(i nbdlink.Index, backend string) error
 	Patience(i nbdlink.Index, backend string, patience time.Duration) error
 	Replace(i nbdlink.Index, backend string, fd int) error
-	Resize(i nbdlink.Index, backend string, size block.ByteCount, timeout time.Duration) error
+	Resize(i nbdlink.Index, backend string, size block.ByteCount) error
 	Expire(i nbdlink.Index, backend string, patience time.Duration) error
 	Disconnect(i nbdlink.Index) error
 	Dead() <-chan nbdlink.Index
@@ -83,7 +81,7 @@ type Keeper struct {
 		sync.Mutex
 		status  Status
 		proving bool // a read is under way that proves the socket
-		growing bool
+		asking  bool // askSize is under way
 	}
 }
 
@@ -92,8 +90,9 @@ type event struct {
 	what    happened
 	socket  *socket
 	err     error
-	outcome *outcome // of moved and stayed
-	call    int      // of got and gotNone
+	outcome *outcome        // of moved and stayed
+	call    int             // of got and gotNone
+	size    block.ByteCount // that the volume has grown to
 }
 
 // Attach makes a device of the volume, or finds the one that there is. Keep has to follow.
@@ -199,7 +198,7 @@ func (k *Keeper) Keep(ctx context.Context) error {
 		if k.machine.phase == up {
 			if pause = lookCalm; k.now() >= asked+sizeEvery {
 				asked = k.now()
-				k.grow(ctx)
+				k.askSize(ctx)
 			}
 		}
 		timer.Reset(pause)
@@ -269,6 +268,8 @@ func (k *Keeper) look() happened {
 // take notes what came with an event.
 func (k *Keeper) take(ctx context.Context, e event) {
 	switch e.what {
+	case ticked:
+		k.grow(e.size)
 	case got:
 		k.next, k.gone = e.socket, time.Time{}
 	case gotNone:

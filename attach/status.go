@@ -43,7 +43,7 @@ func (k *Keeper) say(gateway, why string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s := &k.mu.status
-	s.Volume, s.Device, s.Size = k.device.Volume, k.device.Path(), k.device.Size
+	s.Volume, s.Device, s.Size = k.device.Volume, k.device.Path(), max(s.Size, k.device.Size) // it may have grown
 	s.Gateways, s.Patience = k.cfg.Named, k.cfg.Patience
 	if gateway != "" && s.Last != "" {
 		s.Changes++

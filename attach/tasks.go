@@ -10,14 +10,9 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-const (
-	// callTimeout bounds one attempt to get a socket from a gateway: it may have to wait for a
-	// former gateway's lease before it answers.
-	callTimeout = 30 * time.Second
-	askTimeout  = 5 * time.Second
-	// resizeTimeout is how long requests may take while the device grows (A8).
-	resizeTimeout = 30 * time.Second
-)
+// callTimeout bounds one attempt to get a socket from a gateway: it may have to wait for a
+// former gateway's lease before it answers.
+const callTimeout = 30 * time.Second
 
 // do carries out what the machine asks for.
 func (k *Keeper) do(ctx context.Context, t todo) {
@@ -136,7 +131,7 @@ func (k *Keeper) prove(ctx context.Context) {
 	}
 	k.mu.proving = true
 	go func() {
-		err := k.device.prove()
+		err := <-aside(k.device.prove)
 		k.mu.Lock()
 		k.mu.proving = false
 		k.mu.Unlock()
@@ -162,45 +157,6 @@ func (k *Keeper) tune(ctx context.Context) {
 		if err := k.device.tune(); err != nil {
 			k.cfg.Logger.Warn("the device keeps the driver's defaults", "device", k.device.Path(), "err", err)
 		}
-		return event{what: ticked}
-	})
-}
-
-// grow has the device grow when the volume has (A8). It never shrinks.
-func (k *Keeper) grow(ctx context.Context) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.mu.growing {
-		return
-	}
-	k.mu.growing = true
-	gateway, client, d := k.cfg.Gateways[k.machine.at], k.cfg.Client, k.device
-	k.run(ctx, func() event {
-		defer func() {
-			k.mu.Lock()
-			k.mu.growing = false
-			k.mu.Unlock()
-		}()
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		e, err := greet.Ask(ctx, gateway, greet.Name{Volume: d.ID, Client: client}.String())
-		k.mu.Lock()
-		size := k.mu.status.Size
-		k.mu.Unlock()
-		if err != nil {
-			return event{what: ticked}
-		}
-		if e.Size <= size {
-			return event{what: greeted}
-		}
-		if err := errors.Join(k.cfg.Driver.Resize(d.Index, d.backend(), e.Size, resizeTimeout), d.tune()); err != nil {
-			k.cfg.Logger.Warn("the device does not grow", "device", d.Path(), "to", e.Size, "err", err)
-			return event{what: ticked}
-		}
-		k.cfg.Logger.Info("the device has grown with its volume", "device", d.Path(), "size", e.Size)
-		k.mu.Lock()
-		k.mu.status.Size = e.Size
-		k.mu.Unlock()
 		return event{what: ticked}
 	})
 }

@@ -188,17 +188,10 @@ func (d *Driver) Replace(i Index, backend string, fd int) error {
 	return d.change(i, backend, func(a *netlink.AttributeEncoder) { socket(a, fd) })
 }
 
-// Resize tells the size of a device. Newer kernels wait for all requests in flight meanwhile:
-// with a dead socket that would be for ever. So they get a timeout for that time.
-func (d *Driver) Resize(i Index, backend string, size block.ByteCount, timeout time.Duration) error {
-	within := func(t time.Duration) error {
-		return d.change(i, backend, func(a *netlink.AttributeEncoder) { a.Uint64(attrTimeout, uint64(t/time.Second)) })
-	}
-	if err := within(timeout); err != nil {
-		return err
-	}
-	err := d.change(i, backend, func(a *netlink.AttributeEncoder) { a.Uint64(attrSize, uint64(size)) })
-	return errors.Join(err, within(0))
+// Resize tells the size of a device. Newer kernels first wait for all requests in flight, and take no other
+// change meanwhile. It sets no timeout for that: the driver would end a socket that is only slow (A8).
+func (d *Driver) Resize(i Index, backend string, size block.ByteCount) error {
+	return d.change(i, backend, func(a *netlink.AttributeEncoder) { a.Uint64(attrSize, uint64(size)) })
 }
 
 // expireAfter is how long requests in flight stay after Expire.

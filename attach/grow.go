@@ -1,0 +1,78 @@
+package attach
+
+import (
+	"context"
+	"time"
+
+	"github.com/sextantdisk/sextant/attach/greet"
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+const (
+	// sizeEvery is how often the helper asks whether the volume has grown (A8), and askTimeout how long it
+	// waits for the answer.
+	sizeEvery  = 10 * time.Second
+	askTimeout = 5 * time.Second
+	// resizeLong is how long the kernel may take for a new size before the log tells of it.
+	resizeLong = time.Minute
+)
+
+// askSize asks the gateway whether the volume has grown (A8). If it has, the event comes once the requests
+// in flight have ended. Those that hang do so here, where the driver still takes a new socket.
+func (k *Keeper) askSize(ctx context.Context) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.mu.asking {
+		return
+	}
+	k.mu.asking = true
+	gateway, name, size := k.cfg.Gateways[k.machine.at], greet.Name{Volume: k.device.ID, Client: k.cfg.Client}.String(), k.mu.status.Size
+	k.run(ctx, func() event {
+		defer func() {
+			k.mu.Lock()
+			k.mu.asking = false
+			k.mu.Unlock()
+		}()
+		asking, cancel := context.WithTimeout(ctx, askTimeout)
+		defer cancel()
+		e, err := greet.Ask(asking, gateway, name)
+		if err != nil {
+			return event{what: ticked}
+		}
+		if e.Size <= size {
+			return event{what: greeted}
+		}
+		select {
+		case err := <-aside(k.device.drain):
+			if err != nil {
+				k.cfg.Logger.Warn("the device grows without waiting for its requests first", "device", k.device.Path(), "err", err)
+			}
+		case <-ctx.Done():
+			return event{what: ticked}
+		}
+		return event{what: ticked, size: e.Size}
+	})
+}
+
+// grow gives the device a new size, if its socket lives; else the next askSize tries again. It never shrinks.
+//
+// The keeper does nothing else meanwhile. Newer kernels wait for the requests in flight, and take no socket
+// until those have ended: to give up a slow gateway now would leave them waiting for ever.
+func (k *Keeper) grow(size block.ByteCount) {
+	if size <= k.Status().Size || k.machine.phase != up || k.look() != ticked {
+		return
+	}
+	log := k.cfg.Logger.With("device", k.device.Path(), "size", size)
+	long := time.AfterFunc(resizeLong, func() {
+		log.Warn("the kernel waits for requests in flight before the device grows; if their gateway has ended, restart this machine")
+	})
+	defer long.Stop()
+	if err := k.cfg.Driver.Resize(k.device.Index, k.device.backend(), size); err != nil {
+		log.Warn("the device does not grow", "err", err)
+		return
+	}
+	log.Info("the device has grown with its volume")
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.mu.status.Size = size
+}

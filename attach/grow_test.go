@@ -1,0 +1,47 @@
+package attach
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"github.com/sextantdisk/sextant/attach/nbdlink"
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+// resizing is a driver that notes the sizes that it is given, and refuses all else.
+type resizing struct {
+	refusing
+	sizes []block.ByteCount
+}
+
+func (r *resizing) Resize(_ nbdlink.Index, _ string, size block.ByteCount) error {
+	r.sizes = append(r.sizes, size)
+	return nil
+}
+
+// TestA8OnlyALiveDeviceGrows, and it never shrinks, also after it has got another connection.
+func TestA8OnlyALiveDeviceGrows(t *testing.T) {
+	s, _, err := open(t.Context(), gateway(t, "vol1", nil), "vol1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.shut()
+	driver := &resizing{refusing: refusing{errors.New("the driver was asked")}}
+	k := &Keeper{cfg: Config{Driver: driver, Logger: slog.New(slog.DiscardHandler)}, device: Device{Size: block.MiB}, socket: s}
+	k.machine, _ = newMachine(1, 0, false, 0)
+	k.say("one", "")
+
+	k.grow(3 * block.MiB)
+	k.say("another", "")
+	k.grow(2 * block.MiB)
+	k.machine.phase = proving
+	k.grow(4 * block.MiB)
+	k.machine.phase, k.socket = up, nil
+	k.grow(5 * block.MiB)
+
+	if want := 3 * block.MiB; !slices.Equal(driver.sizes, []block.ByteCount{want}) || k.Status().Size != want {
+		t.Errorf("the driver was given %v, and the status says %v; want %v only", driver.sizes, k.Status().Size, want)
+	}
+}
