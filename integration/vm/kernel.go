@@ -14,6 +14,9 @@ import (
 // and built; default: .cache beside go.mod, as the Makefile has it.
 const CacheEnv = "SEXTANT_CACHE"
 
+// NewerEnv names an environment variable. If it is not empty all guests boot the newer kernel.
+const NewerEnv = "SEXTANT_NEWER_KERNEL"
+
 // kernel is a bootable kernel and the modules that belong to it.
 type kernel struct {
 	version string
@@ -35,9 +38,13 @@ func cacheDir() (string, error) {
 
 // findKernel finds the newest kernel of Debian's package
 // linux-image-cloud-amd64: unpacked in the cache, or installed on the host.
-// Error kind: NotFound.
-func findKernel(cache string) (kernel, error) {
-	for _, root := range []string{filepath.Join(cache, "kernel"), "/"} {
+// The newer kernel is only in the cache. Error kind: NotFound.
+func findKernel(cache string, newer bool) (kernel, error) {
+	roots := []string{filepath.Join(cache, "kernel"), "/"}
+	if newer {
+		roots = []string{filepath.Join(cache, "newer-kernel")}
+	}
+	for _, root := range roots {
 		images, err := filepath.Glob(filepath.Join(root, "boot", "vmlinuz-*-cloud-amd64"))
 		if err != nil {
 			return kernel{}, block.Wrap(block.NotFound, err, "looking for a kernel in %s", root)
@@ -51,5 +58,5 @@ func findKernel(cache string) (kernel, error) {
 			}
 		}
 	}
-	return kernel{}, block.Errorf(block.NotFound, "no kernel with its modules in %s or /boot: run scripts/deps", filepath.Join(cache, "kernel"))
+	return kernel{}, block.Errorf(block.NotFound, "no kernel with its modules in %s: run scripts/deps", strings.Join(roots, " or "))
 }

@@ -47,6 +47,9 @@ type Options struct {
 	// layer uses no more connections of a device than there are CPUs.
 	Memory block.ByteCount
 	CPUs   int
+	// NewerKernel has the guest boot Linux 6.12 or newer, also where Debian's own is older. Its
+	// block layer waits for all requests in flight before it changes a device.
+	NewerKernel bool
 	// OnLine, if set, is given each line of the console as it comes.
 	OnLine func(line string)
 	// Systemd has the guest start as a server does, with systemd and udev. The script is run by dash
@@ -92,7 +95,7 @@ func Run(ctx context.Context, o Options) (Output, error) {
 	if err != nil {
 		return Output{}, err
 	}
-	k, err := findKernel(cache)
+	k, err := findKernel(cache, o.NewerKernel || os.Getenv(NewerEnv) != "")
 	if err != nil {
 		return Output{}, err
 	}

@@ -17,6 +17,15 @@ var growTo = flag.Int("grow.to", 0, "GiB that a volume of 1 GiB grows to by itse
 //go:embed guest/grow.sh
 var growScript string
 
+//go:embed guest/slow.sh
+var slowScript string
+
+// TestA8GrowsWhileRequestsAreSlow: the limits of two volumes let each request wait for seconds, and
+// one loses its gateway meanwhile. Both devices grow, and no request fails.
+func TestA8GrowsWhileRequestsAreSlow(t *testing.T) {
+	newStage(t).run(t, 3*time.Minute, vm.Options{Script: slowScript, Tools: []string{"fio"}, NewerKernel: true})
+}
+
 // TestH22FileSystemIsFilled while its volume grows by itself. The kernel sees each new size, and all
 // that was written is there in the end. A volume grows once a minute.
 func TestH22FileSystemIsFilled(t *testing.T) {

@@ -118,7 +118,7 @@ func (s *stage) act(ctx context.Context, what string, arguments []string) error 
 	}
 	g := s.c.Gateways[at]
 	switch what {
-	case "create", "resize":
+	case "create", "resize", "set":
 		_, err := s.c.Sextant(ctx, append([]string{"volume", what}, arguments...)...)
 		return err
 	case "restart": // all are killed, and this one comes back
