@@ -40,7 +40,7 @@ func (k *Keeper) Change(ctx context.Context, to Settings) error {
 	case <-k.ended:
 		return ended()
 	case <-ctx.Done():
-		return block.Wrap(block.Unavailable, ctx.Err(), "%s looks for a gateway and takes no other settings meanwhile", k.device.Path())
+		return block.Wrap(block.Unavailable, ctx.Err(), "%s looks for a gateway, or grows, and takes no other settings meanwhile", k.device.Path())
 	}
 	select {
 	case err := <-c.answer:

@@ -13,7 +13,8 @@ const (
 	// waits for the answer.
 	sizeEvery  = 10 * time.Second
 	askTimeout = 5 * time.Second
-	// resizeLong is how long the kernel may take for a new size before the log tells of it.
+	// resizeLong is how long the kernel may wait for requests in flight before the log tells of it, or a
+	// helper that is to end does so.
 	resizeLong = time.Minute
 )
 
@@ -42,12 +43,15 @@ func (k *Keeper) askSize(ctx context.Context) {
 		if e.Size <= size {
 			return event{what: greeted}
 		}
+		drained := aside(k.device.drain)
 		select {
-		case err := <-aside(k.device.drain):
+		case err := <-drained:
 			if err != nil {
 				k.cfg.Logger.Warn("the device grows without waiting for its requests first", "device", k.device.Path(), "err", err)
 			}
 		case <-ctx.Done():
+			// The process lasts until those requests have ended, and with TLS they need its relay (A14).
+			_ = within(resizeLong, drained) // the device does not grow now
 			return event{what: ticked}
 		}
 		return event{what: ticked, size: e.Size}
@@ -59,12 +63,16 @@ func (k *Keeper) askSize(ctx context.Context) {
 // The keeper does nothing else meanwhile. Newer kernels wait for the requests in flight, and take no socket
 // until those have ended: to give up a slow gateway now would leave them waiting for ever.
 func (k *Keeper) grow(size block.ByteCount) {
-	if size <= k.Status().Size || k.machine.phase != up || k.look() != ticked {
+	if size <= k.Status().Size || k.machine.phase != up {
+		return
+	}
+	// The driver takes one order at a time, so Check waits while another device grows.
+	if k.cfg.Driver.Check(k.device.Index, k.device.backend()) != nil || k.look() != ticked {
 		return
 	}
 	log := k.cfg.Logger.With("device", k.device.Path(), "size", size)
 	long := time.AfterFunc(resizeLong, func() {
-		log.Warn("the kernel waits for requests in flight before the device grows; if their gateway has ended, restart this machine")
+		log.Warn("the kernel waits for requests in flight before the device grows; if their connection is lost, restart this machine")
 	})
 	defer long.Stop()
 	if err := k.cfg.Driver.Resize(k.device.Index, k.device.backend(), size); err != nil {

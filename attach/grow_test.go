@@ -1,7 +1,6 @@
 package attach
 
 import (
-	"errors"
 	"log/slog"
 	"slices"
 	"testing"
@@ -10,10 +9,16 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// resizing is a driver that notes the sizes that it is given, and refuses all else.
+// resizing is a driver that notes the sizes that it is given.
 type resizing struct {
 	refusing
 	sizes []block.ByteCount
+	busy  func() // what happens while an order waits for its turn
+}
+
+func (r *resizing) Check(nbdlink.Index, string) error {
+	r.busy()
+	return nil
 }
 
 func (r *resizing) Resize(_ nbdlink.Index, _ string, size block.ByteCount) error {
@@ -28,7 +33,7 @@ func TestA8OnlyALiveDeviceGrows(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.shut()
-	driver := &resizing{refusing: refusing{errors.New("the driver was asked")}}
+	driver := &resizing{busy: func() {}}
 	k := &Keeper{cfg: Config{Driver: driver, Logger: slog.New(slog.DiscardHandler)}, device: Device{Size: block.MiB}, socket: s}
 	k.machine, _ = newMachine(1, 0, false, 0)
 	k.say("one", "")
@@ -38,7 +43,7 @@ func TestA8OnlyALiveDeviceGrows(t *testing.T) {
 	k.grow(2 * block.MiB)
 	k.machine.phase = proving
 	k.grow(4 * block.MiB)
-	k.machine.phase, k.socket = up, nil
+	k.machine.phase, driver.busy = up, func() { k.socket = nil }
 	k.grow(5 * block.MiB)
 
 	if want := 3 * block.MiB; !slices.Equal(driver.sizes, []block.ByteCount{want}) || k.Status().Size != want {
