@@ -411,7 +411,6 @@ func TestGivenUpWithDeletedVolumes(t *testing.T) {
 // TestWhyNothingWillBeCopied: a node that is down gets no countdown to a repair that cannot take place.
 func TestWhyNothingWillBeCopied(t *testing.T) {
 	st := metadata.Status{Level: state.Version, Nodes: healthyNodes(), Repairs: []metadata.Repair{{Node: "a1", Kept: true, In: time.Minute, Why: "add one"}}}
-	st.Settings = setting.Values{setting.RepairAfter.Name: 600}
 	if do := lossAdvice(st, st.Nodes[0]); !strings.Contains(do, "not made anew: add one") {
 		t.Errorf("without a spare node: %s", do)
 	}

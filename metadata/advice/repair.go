@@ -48,12 +48,11 @@ func givenUp(st metadata.Status, n metadata.Node) metadata.Problem {
 func lossAdvice(st metadata.Status, n metadata.Node) string {
 	lost := "; if it is lost for good: sextant node replace " + string(n.ID)
 	r, off := repairOf(st, n.ID), ""
-	after, set := st.Settings.Given(setting.RepairAfter)
-	if set && after == 0 { // somebody has turned it off, and may have forgotten
+	if st.Settings.Of(setting.RepairAfter) == 0 {
 		off = "; nothing is copied without a person, for the setting repair-after is off"
 	}
 	switch why := keep(st, n); {
-	case r != nil && r.Kept && r.Why != "" && after > 0:
+	case r != nil && r.Kept && r.Why != "" && off == "":
 		return "; its copies are not made anew: " + r.Why + lost
 	case r != nil && r.Kept && r.In > 0:
 		return fmt.Sprintf("; else its copies are made anew on other nodes in %v; if that is planned: sextant node maintenance %s", r.In.Round(time.Second), n.ID)

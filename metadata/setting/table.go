@@ -11,7 +11,7 @@ var (
 	PlaceUpTo   = add("place-up-to", Percent, 75, 10, 80, "how full disks may get new groups")
 	DownAfter   = add("down-after", Seconds, 3, 3, minute, "silence after which a node is down")
 	LostAfter   = add("lost-after", Seconds, 10*minute, minute, 30*day, "silence after which it may be lost")
-	RepairAfter = orOff(add("repair-after", OrOff, 0, 5, 30*day, "silence after which a node's copies are made anew elsewhere"))
+	RepairAfter = orOff(add("repair-after", OrOff, 10*minute, 5, 30*day, "silence after which a node's copies are made anew elsewhere"))
 	// ZoneReduceAfter does without a zone, not with new copies.
 	ZoneReduceAfter = orOff(add("zone-reduce-after", OrOff, 60*minute, 5, 30*day, "silence after which volumes in use go on without a zone"))
 
