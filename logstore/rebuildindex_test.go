@@ -57,7 +57,7 @@ func TestRebuildOfADamagedLogChangesNothing(t *testing.T) {
 	wantKind(t, err, block.NotFound)
 }
 
-// L13: a copy that was once taken over from peers is not in the log alone, when files
+// A copy that was once taken over from peers is not in the log alone, when files
 // were freed: its index stays as it is, unless somebody insists.
 func TestRebuildEmptiesNoCopyUnasked(t *testing.T) {
 	fs, donor := newDisk(), donorOf(t, 3, 120)

@@ -51,7 +51,7 @@ const (
 	NodeFormat = 1
 	// Level is the newest level of a cluster that this program knows. All members
 	// agree on the one in force; package state has what each brings.
-	Level = 6
+	Level = 7
 	// RepairLevel is the agreed level from which on copies are made anew without a person.
 	RepairLevel = 5
 	// CardLevel is the agreed level from which on segments keep cards. Segment daemons of

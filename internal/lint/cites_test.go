@@ -17,6 +17,7 @@ import (
 //	R14, B3, A6, D1, H15, S2, G1, I4   rules and invariants of docs/PROTOCOL.md
 //	T6                            a trap: a mistake that docs/ tells where it is avoided
 //	C2, E7                        rules of docs/SECURITY.md
+//	L1, U3                        rules of docs/AVAILABILITY.md and docs/SECURITY.md
 //	§2.5                          a section of docs/PROTOCOL.md
 //	rule 12, rules 14 and 15      a rule of docs/NBD.md
 //	ADR 7, docs/adr/0007          nothing any more: the reasons stand under what they explain
@@ -24,7 +25,7 @@ import (
 // A sign § with a source before it ("RFC 3720 §B.4", "SIGMOD 2018 §4.1") is that
 // source's.
 var (
-	citedRule    = regexp.MustCompile(`\b[RBDSGTIAHCE][1-9][0-9]?\b`)
+	citedRule    = regexp.MustCompile(`\b[RBDSGTIAHCELU][1-9][0-9]?\b`)
 	citedSection = regexp.MustCompile(`([A-Z]+ [0-9]{4} )?§ ?([A-Za-z0-9.]*[A-Za-z0-9])`)
 	citedNBD     = regexp.MustCompile(`\brules? ([1-9][0-9]?(?:(?:, | and | to )[1-9][0-9]?)*)\b`)
 	citedADR     = regexp.MustCompile(`\b(?:ADR|adr)(?:/|\s+(?://\s*)?)0*([1-9][0-9]*)\b`)
@@ -35,6 +36,7 @@ var (
 // type, a heading that begins with it; a trap in bold type anywhere.
 var (
 	definition = regexp.MustCompile(`(?m)^(?:\| |\* )\*\*([A-Z]?[1-9][0-9]?)\*\*`)
+	ruleTitle  = regexp.MustCompile(`(?m)^#+ ([A-Z][1-9][0-9]?): `)
 	trap       = regexp.MustCompile(`\*\*(T[1-9][0-9]?)\*\*`)
 	section    = regexp.MustCompile(`(?m)^#+ ([1-9][0-9.]*[0-9]|[1-9])\.? `)
 )
@@ -79,6 +81,11 @@ func (p pages) defined() map[string]bool {
 	all := map[string]bool{}
 	for _, m := range definition.FindAllStringSubmatch(p["docs/PROTOCOL.md"]+"\n"+p["docs/SECURITY.md"], -1) {
 		all[m[1]] = true
+	}
+	for _, text := range p {
+		for _, m := range ruleTitle.FindAllStringSubmatch(text, -1) {
+			all[m[1]] = true
+		}
 	}
 	for _, m := range trap.FindAllStringSubmatch(p["docs/PROTOCOL.md"]+p["docs/STORAGE.md"], -1) {
 		all[m[1]] = true

@@ -12,11 +12,11 @@ import (
 
 // numberedTest is the name of a test of something that docs/ defines: it begins
 // with the number, as TestR14... does. N stands for a rule of docs/NBD.md.
-var numberedTest = regexp.MustCompile(`^Test([RBDSGTINCE][1-9][0-9]*)(?:[^0-9]|$)`)
+var numberedTest = regexp.MustCompile(`^Test([RBDSGTINCELU][1-9][0-9]*)(?:[^0-9]|$)`)
 
-// needsTest are the numbers that must have a test: the rules of docs/PROTOCOL.md and
-// docs/SECURITY.md.
-var needsTest = regexp.MustCompile(`^[RBDSGCE][1-9]`)
+// needsTest are the numbers that must have a test: the rules of docs/PROTOCOL.md,
+// docs/AVAILABILITY.md and docs/SECURITY.md.
+var needsTest = regexp.MustCompile(`^[RBDSGCELU][1-9]`)
 
 // ruleTests are the tests named for numbers: by number, then "package.TestName".
 func ruleTests(files []*source) map[string][]string {

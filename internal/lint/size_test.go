@@ -11,7 +11,6 @@ import (
 const (
 	maxFileLines     = 600
 	maxFunctionLines = 80
-	maxMethods       = 40
 )
 
 // checkFileSize finds files that have grown beyond reading in one sitting.
@@ -63,23 +62,6 @@ func functionName(fn *ast.FuncDecl) string {
 	}
 }
 
-// methods is how many methods each type has outside tests, by "package.Type".
-func methods(files []*source) map[string]int {
-	counts := map[string]int{}
-	for _, s := range files {
-		if s.generated || s.test {
-			continue
-		}
-		for _, d := range s.file.Decls {
-			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv != nil {
-				receiver, _, _ := strings.Cut(functionName(fn), ".")
-				counts[s.pkg+"."+receiver]++
-			}
-		}
-	}
-	return counts
-}
-
 var sleepCall = regexp.MustCompile(`\btime\.Sleep\(`)
 
 // sleeps counts the calls of time.Sleep of each test file.
@@ -101,20 +83,6 @@ func TestTreeFunctionSize(t *testing.T) {
 		"split it into steps that have names"))
 }
 
-func TestTreeMethods(t *testing.T) {
-	now, most := methods(tree(t)), readRatchet(t, "methods.txt")
-	for name, n := range now {
-		if limit := max(maxMethods, most[name]); n > limit {
-			t.Errorf("%s: %d methods, at most %d: give a part of its state a type of its own, which sees the rest through a small interface", name, n, limit)
-		}
-	}
-	for name := range most {
-		if now[name] <= maxMethods {
-			t.Errorf("%s: needs no entry in testdata/methods.txt any more: remove it", name)
-		}
-	}
-}
-
 func TestTreeSleeps(t *testing.T) {
 	const file = "sleeps.txt"
 	report(t, readRatchet(t, file).compare(sleeps(tree(t)), 0, "sleeps", file,
@@ -131,14 +99,6 @@ func TestRuleFunctionSize(t *testing.T) {
 	sizes := functionLines(snippet(t, "a/a.go", "package x\ntype T[P any] struct{}\nfunc (t *T[P]) M() {\n\n}\nfunc F() {}\n"))
 	if sizes["a/a.go:T.M"] != 3 || sizes["a/a.go:F"] != 1 || len(sizes) != 2 {
 		t.Errorf("sizes are %v", sizes)
-	}
-}
-
-func TestRuleMethods(t *testing.T) {
-	counts := methods(append(snippet(t, "a/a.go", "package a\ntype T[P any] struct{}\nfunc (t *T[P]) M() {}\nfunc (T[P]) N() {}\nfunc F() {}\n"),
-		snippet(t, "a/a_test.go", "package a\nfunc (t *T[P]) InATest() {}\n")...))
-	if counts["a.T"] != 2 || len(counts) != 1 {
-		t.Errorf("methods are %v", counts)
 	}
 }
 

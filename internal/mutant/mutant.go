@@ -262,7 +262,12 @@ func OfBackup() []Mutant {
 	}
 }
 
+// OfAvailability lists the mutants of the L and U rules.
+func OfAvailability() []Mutant {
+	return []Mutant{}
+}
+
 // All lists the mutants.
 func All() []Mutant {
-	return slices.Concat(OfLogStore(), OfProtocol(), OfPast(), Covered(), OfMembers(), OfGateway(), OfRepair(), OfOrigin(), OfBackup())
+	return slices.Concat(OfLogStore(), OfProtocol(), OfPast(), Covered(), OfMembers(), OfGateway(), OfRepair(), OfOrigin(), OfBackup(), OfAvailability())
 }

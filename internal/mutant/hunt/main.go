@@ -172,7 +172,7 @@ func preys() (all []prey) {
 		all = append(all, prey{m, rounds})
 	}
 	hunt(mutant.OfPast(), returns, worlds)
-	hunt(slices.Concat(mutant.Covered(), mutant.OfGateway(), mutant.OfRepair(), mutant.OfOrigin()))
+	hunt(slices.Concat(mutant.Covered(), mutant.OfGateway(), mutant.OfRepair(), mutant.OfOrigin(), mutant.OfAvailability()))
 	hunt(mutant.OfMembers(), members)
 	slices.SortStableFunc(all, func(a, b prey) int { return slices.Index(patient, b.mutant) - slices.Index(patient, a.mutant) })
 	return all
