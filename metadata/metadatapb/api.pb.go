@@ -279,6 +279,388 @@ func (SegmentState) EnumDescriptor() ([]byte, []int) {
 	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{3}
 }
 
+// RelayFrame is a piece of a relayed connection. The caller's first frame names the
+// leader's address and has no data.
+type RelayFrame struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leader        string                 `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RelayFrame) Reset() {
+	*x = RelayFrame{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RelayFrame) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RelayFrame) ProtoMessage() {}
+
+func (x *RelayFrame) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RelayFrame.ProtoReflect.Descriptor instead.
+func (*RelayFrame) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *RelayFrame) GetLeader() string {
+	if x != nil {
+		return x.Leader
+	}
+	return ""
+}
+
+func (x *RelayFrame) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+type Gateway struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`                    // where it listens for NBD clients
+	SilentNs      uint64                 `protobuf:"varint,3,opt,name=silent_ns,json=silentNs,proto3" json:"silent_ns,omitempty"` // in a status: since its last report
+	Down          bool                   `protobuf:"varint,4,opt,name=down,proto3" json:"down,omitempty"`                         // in a status: it has missed its reports
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gateway) Reset() {
+	*x = Gateway{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gateway) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gateway) ProtoMessage() {}
+
+func (x *Gateway) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
+func (*Gateway) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Gateway) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Gateway) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Gateway) GetSilentNs() uint64 {
+	if x != nil {
+		return x.SilentNs
+	}
+	return 0
+}
+
+func (x *Gateway) GetDown() bool {
+	if x != nil {
+		return x.Down
+	}
+	return false
+}
+
+type GatewayNotice struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`                   // metadata.NoticeKind
+	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`                  // the first of the clients or volumes concerned
+	Total         uint32                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`                 // how many are concerned
+	LeftNs        int64                  `protobuf:"varint,4,opt,name=left_ns,json=leftNs,proto3" json:"left_ns,omitempty"` // until something expires; below 0 if it has
+	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatewayNotice) Reset() {
+	*x = GatewayNotice{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayNotice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayNotice) ProtoMessage() {}
+
+func (x *GatewayNotice) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayNotice.ProtoReflect.Descriptor instead.
+func (*GatewayNotice) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GatewayNotice) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *GatewayNotice) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *GatewayNotice) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *GatewayNotice) GetLeftNs() int64 {
+	if x != nil {
+		return x.LeftNs
+	}
+	return 0
+}
+
+func (x *GatewayNotice) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+type ReportGatewayRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gateway       string                 `protobuf:"bytes,1,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Notices       []*GatewayNotice       `protobuf:"bytes,3,rep,name=notices,proto3" json:"notices,omitempty"`
+	Goodbye       bool                   `protobuf:"varint,4,opt,name=goodbye,proto3" json:"goodbye,omitempty"` // the gateway is shutting down
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportGatewayRequest) Reset() {
+	*x = ReportGatewayRequest{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportGatewayRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportGatewayRequest) ProtoMessage() {}
+
+func (x *ReportGatewayRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportGatewayRequest.ProtoReflect.Descriptor instead.
+func (*ReportGatewayRequest) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReportGatewayRequest) GetGateway() string {
+	if x != nil {
+		return x.Gateway
+	}
+	return ""
+}
+
+func (x *ReportGatewayRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ReportGatewayRequest) GetNotices() []*GatewayNotice {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
+}
+
+func (x *ReportGatewayRequest) GetGoodbye() bool {
+	if x != nil {
+		return x.Goodbye
+	}
+	return false
+}
+
+type ReportGatewayReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportGatewayReply) Reset() {
+	*x = ReportGatewayReply{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportGatewayReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportGatewayReply) ProtoMessage() {}
+
+func (x *ReportGatewayReply) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportGatewayReply.ProtoReflect.Descriptor instead.
+func (*ReportGatewayReply) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{4}
+}
+
+type RemoveGatewayRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gateway       string                 `protobuf:"bytes,1,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveGatewayRequest) Reset() {
+	*x = RemoveGatewayRequest{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveGatewayRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveGatewayRequest) ProtoMessage() {}
+
+func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveGatewayRequest.ProtoReflect.Descriptor instead.
+func (*RemoveGatewayRequest) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RemoveGatewayRequest) GetGateway() string {
+	if x != nil {
+		return x.Gateway
+	}
+	return ""
+}
+
+type RemoveGatewayReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveGatewayReply) Reset() {
+	*x = RemoveGatewayReply{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveGatewayReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveGatewayReply) ProtoMessage() {}
+
+func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveGatewayReply.ProtoReflect.Descriptor instead.
+func (*RemoveGatewayReply) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{6}
+}
+
 // ErrorDetail goes with every failed call, in the details of its status.
 type ErrorDetail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -295,7 +677,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[0]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +689,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[0]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +702,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{0}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ErrorDetail) GetKind() ErrorKind {
@@ -366,7 +748,7 @@ type RegisterNodeRequest struct {
 
 func (x *RegisterNodeRequest) Reset() {
 	*x = RegisterNodeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[1]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +760,7 @@ func (x *RegisterNodeRequest) String() string {
 func (*RegisterNodeRequest) ProtoMessage() {}
 
 func (x *RegisterNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[1]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +773,7 @@ func (x *RegisterNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNodeRequest.ProtoReflect.Descriptor instead.
 func (*RegisterNodeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{1}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RegisterNodeRequest) GetNode() string {
@@ -506,7 +888,7 @@ type RegisterNodeReply struct {
 
 func (x *RegisterNodeReply) Reset() {
 	*x = RegisterNodeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[2]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +900,7 @@ func (x *RegisterNodeReply) String() string {
 func (*RegisterNodeReply) ProtoMessage() {}
 
 func (x *RegisterNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[2]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +913,7 @@ func (x *RegisterNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNodeReply.ProtoReflect.Descriptor instead.
 func (*RegisterNodeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{2}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RegisterNodeReply) GetCluster() []byte {
@@ -566,7 +948,7 @@ type SegmentRef struct {
 
 func (x *SegmentRef) Reset() {
 	*x = SegmentRef{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[3]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +960,7 @@ func (x *SegmentRef) String() string {
 func (*SegmentRef) ProtoMessage() {}
 
 func (x *SegmentRef) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[3]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +973,7 @@ func (x *SegmentRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentRef.ProtoReflect.Descriptor instead.
 func (*SegmentRef) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{3}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SegmentRef) GetVolume() []byte {
@@ -629,7 +1011,7 @@ type SegmentReport struct {
 
 func (x *SegmentReport) Reset() {
 	*x = SegmentReport{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[4]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -641,7 +1023,7 @@ func (x *SegmentReport) String() string {
 func (*SegmentReport) ProtoMessage() {}
 
 func (x *SegmentReport) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[4]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -654,7 +1036,7 @@ func (x *SegmentReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentReport.ProtoReflect.Descriptor instead.
 func (*SegmentReport) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{4}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SegmentReport) GetRef() *SegmentRef {
@@ -729,7 +1111,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[5]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +1123,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[5]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +1136,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{5}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HeartbeatRequest) GetNode() string {
@@ -924,7 +1306,7 @@ type VolumeUse struct {
 
 func (x *VolumeUse) Reset() {
 	*x = VolumeUse{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[6]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1318,7 @@ func (x *VolumeUse) String() string {
 func (*VolumeUse) ProtoMessage() {}
 
 func (x *VolumeUse) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[6]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1331,7 @@ func (x *VolumeUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUse.ProtoReflect.Descriptor instead.
 func (*VolumeUse) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{6}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VolumeUse) GetVolume() []byte {
@@ -1004,7 +1386,7 @@ type DiskHealth struct {
 
 func (x *DiskHealth) Reset() {
 	*x = DiskHealth{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[7]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1016,7 +1398,7 @@ func (x *DiskHealth) String() string {
 func (*DiskHealth) ProtoMessage() {}
 
 func (x *DiskHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[7]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1029,7 +1411,7 @@ func (x *DiskHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskHealth.ProtoReflect.Descriptor instead.
 func (*DiskHealth) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{7}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DiskHealth) GetFolder() string {
@@ -1153,7 +1535,7 @@ type Pulls struct {
 
 func (x *Pulls) Reset() {
 	*x = Pulls{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[8]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1165,7 +1547,7 @@ func (x *Pulls) String() string {
 func (*Pulls) ProtoMessage() {}
 
 func (x *Pulls) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[8]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1178,7 +1560,7 @@ func (x *Pulls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pulls.ProtoReflect.Descriptor instead.
 func (*Pulls) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{8}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Pulls) GetSegments() uint64 {
@@ -1241,7 +1623,7 @@ type Scrub struct {
 
 func (x *Scrub) Reset() {
 	*x = Scrub{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[9]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1635,7 @@ func (x *Scrub) String() string {
 func (*Scrub) ProtoMessage() {}
 
 func (x *Scrub) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[9]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1648,7 @@ func (x *Scrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrub.ProtoReflect.Descriptor instead.
 func (*Scrub) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{9}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Scrub) GetRunning() bool {
@@ -1355,7 +1737,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[10]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1749,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[10]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1762,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{10}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HeartbeatReply) GetCluster() []byte {
@@ -1499,7 +1881,7 @@ type Reached struct {
 
 func (x *Reached) Reset() {
 	*x = Reached{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[11]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1893,7 @@ func (x *Reached) String() string {
 func (*Reached) ProtoMessage() {}
 
 func (x *Reached) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[11]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1906,7 @@ func (x *Reached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reached.ProtoReflect.Descriptor instead.
 func (*Reached) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{11}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Reached) GetReached() []string {
@@ -1555,7 +1937,7 @@ type Card struct {
 
 func (x *Card) Reset() {
 	*x = Card{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[12]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1949,7 @@ func (x *Card) String() string {
 func (*Card) ProtoMessage() {}
 
 func (x *Card) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[12]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1962,7 @@ func (x *Card) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Card.ProtoReflect.Descriptor instead.
 func (*Card) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{12}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Card) GetVolume() *Volume {
@@ -1630,7 +2012,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[13]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +2024,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[13]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +2037,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{13}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListCopiesRequest) GetNode() string {
@@ -1736,7 +2118,7 @@ type ListCopiesReply struct {
 
 func (x *ListCopiesReply) Reset() {
 	*x = ListCopiesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[14]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +2130,7 @@ func (x *ListCopiesReply) String() string {
 func (*ListCopiesReply) ProtoMessage() {}
 
 func (x *ListCopiesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[14]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +2143,7 @@ func (x *ListCopiesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesReply.ProtoReflect.Descriptor instead.
 func (*ListCopiesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{14}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{21}
 }
 
 type ListedCopy struct {
@@ -1777,7 +2159,7 @@ type ListedCopy struct {
 
 func (x *ListedCopy) Reset() {
 	*x = ListedCopy{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[15]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +2171,7 @@ func (x *ListedCopy) String() string {
 func (*ListedCopy) ProtoMessage() {}
 
 func (x *ListedCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[15]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +2184,7 @@ func (x *ListedCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedCopy.ProtoReflect.Descriptor instead.
 func (*ListedCopy) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{15}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListedCopy) GetRef() *SegmentRef {
@@ -1852,7 +2234,7 @@ type TrustedSegment struct {
 
 func (x *TrustedSegment) Reset() {
 	*x = TrustedSegment{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[16]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1864,7 +2246,7 @@ func (x *TrustedSegment) String() string {
 func (*TrustedSegment) ProtoMessage() {}
 
 func (x *TrustedSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[16]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1877,7 +2259,7 @@ func (x *TrustedSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedSegment.ProtoReflect.Descriptor instead.
 func (*TrustedSegment) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{16}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TrustedSegment) GetRef() *SegmentRef {
@@ -1923,7 +2305,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[17]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2317,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[17]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2330,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{17}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Node) GetNode() string {
@@ -2107,7 +2489,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[18]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2119,7 +2501,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[18]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2132,7 +2514,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{18}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListNodesRequest) GetNode() string {
@@ -2151,7 +2533,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[19]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2545,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[19]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2558,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{19}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListNodesReply) GetNodes() []*Node {
@@ -2196,7 +2578,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[20]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2590,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[20]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2603,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{20}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -2246,7 +2628,7 @@ type SetNodeStateReply struct {
 
 func (x *SetNodeStateReply) Reset() {
 	*x = SetNodeStateReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[21]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2640,7 @@ func (x *SetNodeStateReply) String() string {
 func (*SetNodeStateReply) ProtoMessage() {}
 
 func (x *SetNodeStateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[21]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2653,7 @@ func (x *SetNodeStateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateReply.ProtoReflect.Descriptor instead.
 func (*SetNodeStateReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{21}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{28}
 }
 
 type ScrubNodeRequest struct {
@@ -2283,7 +2665,7 @@ type ScrubNodeRequest struct {
 
 func (x *ScrubNodeRequest) Reset() {
 	*x = ScrubNodeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[22]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2677,7 @@ func (x *ScrubNodeRequest) String() string {
 func (*ScrubNodeRequest) ProtoMessage() {}
 
 func (x *ScrubNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[22]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2690,7 @@ func (x *ScrubNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNodeRequest.ProtoReflect.Descriptor instead.
 func (*ScrubNodeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{22}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ScrubNodeRequest) GetNode() string {
@@ -2326,7 +2708,7 @@ type ScrubNodeReply struct {
 
 func (x *ScrubNodeReply) Reset() {
 	*x = ScrubNodeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[23]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2338,7 +2720,7 @@ func (x *ScrubNodeReply) String() string {
 func (*ScrubNodeReply) ProtoMessage() {}
 
 func (x *ScrubNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[23]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2351,7 +2733,7 @@ func (x *ScrubNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNodeReply.ProtoReflect.Descriptor instead.
 func (*ScrubNodeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{23}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{30}
 }
 
 // MaintainNodeRequest asks whether a node may be stopped, and notes that it will be.
@@ -2365,7 +2747,7 @@ type MaintainNodeRequest struct {
 
 func (x *MaintainNodeRequest) Reset() {
 	*x = MaintainNodeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[24]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2759,7 @@ func (x *MaintainNodeRequest) String() string {
 func (*MaintainNodeRequest) ProtoMessage() {}
 
 func (x *MaintainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[24]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2772,7 @@ func (x *MaintainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaintainNodeRequest.ProtoReflect.Descriptor instead.
 func (*MaintainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{24}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MaintainNodeRequest) GetNode() string {
@@ -2415,7 +2797,7 @@ type MaintainNodeReply struct {
 
 func (x *MaintainNodeReply) Reset() {
 	*x = MaintainNodeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[25]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2427,7 +2809,7 @@ func (x *MaintainNodeReply) String() string {
 func (*MaintainNodeReply) ProtoMessage() {}
 
 func (x *MaintainNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[25]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2440,7 +2822,7 @@ func (x *MaintainNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaintainNodeReply.ProtoReflect.Descriptor instead.
 func (*MaintainNodeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{25}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{32}
 }
 
 // ReplaceNodesRequest says that nodes are lost for good: others get their copies.
@@ -2455,7 +2837,7 @@ type ReplaceNodesRequest struct {
 
 func (x *ReplaceNodesRequest) Reset() {
 	*x = ReplaceNodesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[26]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2467,7 +2849,7 @@ func (x *ReplaceNodesRequest) String() string {
 func (*ReplaceNodesRequest) ProtoMessage() {}
 
 func (x *ReplaceNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[26]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2480,7 +2862,7 @@ func (x *ReplaceNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNodesRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceNodesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{26}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReplaceNodesRequest) GetNodes() []string {
@@ -2512,7 +2894,7 @@ type ReplaceNodesReply struct {
 
 func (x *ReplaceNodesReply) Reset() {
 	*x = ReplaceNodesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[27]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2524,7 +2906,7 @@ func (x *ReplaceNodesReply) String() string {
 func (*ReplaceNodesReply) ProtoMessage() {}
 
 func (x *ReplaceNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[27]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2537,7 +2919,7 @@ func (x *ReplaceNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNodesReply.ProtoReflect.Descriptor instead.
 func (*ReplaceNodesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{27}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{34}
 }
 
 type Volume struct {
@@ -2581,7 +2963,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[28]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2593,7 +2975,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[28]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2606,7 +2988,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{28}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Volume) GetId() []byte {
@@ -2846,7 +3228,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[29]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2858,7 +3240,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[29]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2871,7 +3253,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{29}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Access) GetNumber() uint64 {
@@ -2912,7 +3294,7 @@ type AllowedClient struct {
 
 func (x *AllowedClient) Reset() {
 	*x = AllowedClient{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[30]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2924,7 +3306,7 @@ func (x *AllowedClient) String() string {
 func (*AllowedClient) ProtoMessage() {}
 
 func (x *AllowedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[30]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +3319,7 @@ func (x *AllowedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowedClient.ProtoReflect.Descriptor instead.
 func (*AllowedClient) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{30}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AllowedClient) GetClient() string {
@@ -2972,7 +3354,7 @@ type VolumeKeys struct {
 
 func (x *VolumeKeys) Reset() {
 	*x = VolumeKeys{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[31]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2984,7 +3366,7 @@ func (x *VolumeKeys) String() string {
 func (*VolumeKeys) ProtoMessage() {}
 
 func (x *VolumeKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[31]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2997,7 +3379,7 @@ func (x *VolumeKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeKeys.ProtoReflect.Descriptor instead.
 func (*VolumeKeys) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{31}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *VolumeKeys) GetRevision() uint32 {
@@ -3061,7 +3443,7 @@ type KeyHolder struct {
 
 func (x *KeyHolder) Reset() {
 	*x = KeyHolder{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[32]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3455,7 @@ func (x *KeyHolder) String() string {
 func (*KeyHolder) ProtoMessage() {}
 
 func (x *KeyHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[32]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3086,7 +3468,7 @@ func (x *KeyHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHolder.ProtoReflect.Descriptor instead.
 func (*KeyHolder) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{32}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *KeyHolder) GetNumber() uint32 {
@@ -3134,7 +3516,7 @@ type Origin struct {
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[33]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3528,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[33]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3541,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{33}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Origin) GetStore() string {
@@ -3239,7 +3621,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[34]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3251,7 +3633,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[34]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3264,7 +3646,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{34}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CreateVolumeRequest) GetId() []byte {
@@ -3367,7 +3749,7 @@ type VolumeReply struct {
 
 func (x *VolumeReply) Reset() {
 	*x = VolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[35]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3761,7 @@ func (x *VolumeReply) String() string {
 func (*VolumeReply) ProtoMessage() {}
 
 func (x *VolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[35]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3774,7 @@ func (x *VolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeReply.ProtoReflect.Descriptor instead.
 func (*VolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{35}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *VolumeReply) GetVolume() *Volume {
@@ -3410,7 +3792,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3422,7 +3804,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3435,7 +3817,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{36}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{43}
 }
 
 type ListVolumesReply struct {
@@ -3447,7 +3829,7 @@ type ListVolumesReply struct {
 
 func (x *ListVolumesReply) Reset() {
 	*x = ListVolumesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3459,7 +3841,7 @@ func (x *ListVolumesReply) String() string {
 func (*ListVolumesReply) ProtoMessage() {}
 
 func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3472,7 +3854,7 @@ func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesReply.ProtoReflect.Descriptor instead.
 func (*ListVolumesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{37}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListVolumesReply) GetVolumes() []*Volume {
@@ -3493,7 +3875,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3887,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3900,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{38}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetVolumeRequest) GetVolume() string {
@@ -3545,7 +3927,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +3939,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +3952,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{39}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ResizeVolumeRequest) GetVolume() string {
@@ -3598,7 +3980,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3610,7 +3992,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3623,7 +4005,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{40}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DeleteVolumeRequest) GetVolume() string {
@@ -3656,7 +4038,7 @@ type DeleteVolumeReply struct {
 
 func (x *DeleteVolumeReply) Reset() {
 	*x = DeleteVolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +4050,7 @@ func (x *DeleteVolumeReply) String() string {
 func (*DeleteVolumeReply) ProtoMessage() {}
 
 func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +4063,7 @@ func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeReply.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{41}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeleteVolumeReply) GetSeconds() uint32 {
@@ -3702,7 +4084,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3714,7 +4096,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3727,7 +4109,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{42}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UndeleteVolumeRequest) GetVolume() string {
@@ -3755,7 +4137,7 @@ type RenameVolumeRequest struct {
 
 func (x *RenameVolumeRequest) Reset() {
 	*x = RenameVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3767,7 +4149,7 @@ func (x *RenameVolumeRequest) String() string {
 func (*RenameVolumeRequest) ProtoMessage() {}
 
 func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3780,7 +4162,7 @@ func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RenameVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{43}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RenameVolumeRequest) GetVolume() string {
@@ -3819,7 +4201,7 @@ type SetVolumeRequest struct {
 
 func (x *SetVolumeRequest) Reset() {
 	*x = SetVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3831,7 +4213,7 @@ func (x *SetVolumeRequest) String() string {
 func (*SetVolumeRequest) ProtoMessage() {}
 
 func (x *SetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3844,7 +4226,7 @@ func (x *SetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*SetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{44}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetVolumeRequest) GetVolume() string {
@@ -3903,7 +4285,7 @@ type ChangeAccessRequest struct {
 
 func (x *ChangeAccessRequest) Reset() {
 	*x = ChangeAccessRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +4297,7 @@ func (x *ChangeAccessRequest) String() string {
 func (*ChangeAccessRequest) ProtoMessage() {}
 
 func (x *ChangeAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +4310,7 @@ func (x *ChangeAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccessRequest.ProtoReflect.Descriptor instead.
 func (*ChangeAccessRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{45}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ChangeAccessRequest) GetVolume() string {
@@ -3977,7 +4359,7 @@ type SetVolumeKeysRequest struct {
 
 func (x *SetVolumeKeysRequest) Reset() {
 	*x = SetVolumeKeysRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3989,7 +4371,7 @@ func (x *SetVolumeKeysRequest) String() string {
 func (*SetVolumeKeysRequest) ProtoMessage() {}
 
 func (x *SetVolumeKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4002,7 +4384,7 @@ func (x *SetVolumeKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVolumeKeysRequest.ProtoReflect.Descriptor instead.
 func (*SetVolumeKeysRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{46}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetVolumeKeysRequest) GetVolume() string {
@@ -4034,7 +4416,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4046,7 +4428,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4059,7 +4441,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{47}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Quota) GetOwner() string {
@@ -4109,7 +4491,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4503,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4516,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{48}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetQuotaRequest) GetOwner() string {
@@ -4166,7 +4548,7 @@ type ListQuotasRequest struct {
 
 func (x *ListQuotasRequest) Reset() {
 	*x = ListQuotasRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4178,7 +4560,7 @@ func (x *ListQuotasRequest) String() string {
 func (*ListQuotasRequest) ProtoMessage() {}
 
 func (x *ListQuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4191,7 +4573,7 @@ func (x *ListQuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotasRequest.ProtoReflect.Descriptor instead.
 func (*ListQuotasRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{49}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{56}
 }
 
 type ListQuotasReply struct {
@@ -4203,7 +4585,7 @@ type ListQuotasReply struct {
 
 func (x *ListQuotasReply) Reset() {
 	*x = ListQuotasReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4215,7 +4597,7 @@ func (x *ListQuotasReply) String() string {
 func (*ListQuotasReply) ProtoMessage() {}
 
 func (x *ListQuotasReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4228,7 +4610,7 @@ func (x *ListQuotasReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotasReply.ProtoReflect.Descriptor instead.
 func (*ListQuotasReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{50}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListQuotasReply) GetQuotas() []*Quota {
@@ -4251,7 +4633,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4263,7 +4645,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4276,7 +4658,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{51}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Snapshot) GetName() string {
@@ -4317,7 +4699,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4711,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4724,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{52}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CreateSnapshotRequest) GetVolume() []byte {
@@ -4367,7 +4749,7 @@ type CreateSnapshotReply struct {
 
 func (x *CreateSnapshotReply) Reset() {
 	*x = CreateSnapshotReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4379,7 +4761,7 @@ func (x *CreateSnapshotReply) String() string {
 func (*CreateSnapshotReply) ProtoMessage() {}
 
 func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4392,7 +4774,7 @@ func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotReply.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{53}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{60}
 }
 
 type DeleteSnapshotRequest struct {
@@ -4406,7 +4788,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4418,7 +4800,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4431,7 +4813,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{54}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DeleteSnapshotRequest) GetVolume() []byte {
@@ -4463,7 +4845,7 @@ type DeleteSnapshotReply struct {
 
 func (x *DeleteSnapshotReply) Reset() {
 	*x = DeleteSnapshotReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4475,7 +4857,7 @@ func (x *DeleteSnapshotReply) String() string {
 func (*DeleteSnapshotReply) ProtoMessage() {}
 
 func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4488,7 +4870,7 @@ func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotReply.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{55}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{62}
 }
 
 // TakeMomentRequest has a volume's gateway take a moment. It is sent until there is an answer.
@@ -4502,7 +4884,7 @@ type TakeMomentRequest struct {
 
 func (x *TakeMomentRequest) Reset() {
 	*x = TakeMomentRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4514,7 +4896,7 @@ func (x *TakeMomentRequest) String() string {
 func (*TakeMomentRequest) ProtoMessage() {}
 
 func (x *TakeMomentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4527,7 +4909,7 @@ func (x *TakeMomentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeMomentRequest.ProtoReflect.Descriptor instead.
 func (*TakeMomentRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{56}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *TakeMomentRequest) GetVolume() []byte {
@@ -4553,7 +4935,7 @@ type TakeMomentReply struct {
 
 func (x *TakeMomentReply) Reset() {
 	*x = TakeMomentReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4565,7 +4947,7 @@ func (x *TakeMomentReply) String() string {
 func (*TakeMomentReply) ProtoMessage() {}
 
 func (x *TakeMomentReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4578,7 +4960,7 @@ func (x *TakeMomentReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeMomentReply.ProtoReflect.Descriptor instead.
 func (*TakeMomentReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{57}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *TakeMomentReply) GetTaken() *Snapshot {
@@ -4600,7 +4982,7 @@ type ForgetMomentsRequest struct {
 
 func (x *ForgetMomentsRequest) Reset() {
 	*x = ForgetMomentsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4612,7 +4994,7 @@ func (x *ForgetMomentsRequest) String() string {
 func (*ForgetMomentsRequest) ProtoMessage() {}
 
 func (x *ForgetMomentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4625,7 +5007,7 @@ func (x *ForgetMomentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMomentsRequest.ProtoReflect.Descriptor instead.
 func (*ForgetMomentsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{58}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ForgetMomentsRequest) GetVolume() []byte {
@@ -4658,7 +5040,7 @@ type ForgetMomentsReply struct {
 
 func (x *ForgetMomentsReply) Reset() {
 	*x = ForgetMomentsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +5052,7 @@ func (x *ForgetMomentsReply) String() string {
 func (*ForgetMomentsReply) ProtoMessage() {}
 
 func (x *ForgetMomentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +5065,7 @@ func (x *ForgetMomentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMomentsReply.ProtoReflect.Descriptor instead.
 func (*ForgetMomentsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{59}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ForgetMomentsReply) GetSnapshots() []*Snapshot {
@@ -4708,7 +5090,7 @@ type NoteBackupRequest struct {
 
 func (x *NoteBackupRequest) Reset() {
 	*x = NoteBackupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4720,7 +5102,7 @@ func (x *NoteBackupRequest) String() string {
 func (*NoteBackupRequest) ProtoMessage() {}
 
 func (x *NoteBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4733,7 +5115,7 @@ func (x *NoteBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteBackupRequest.ProtoReflect.Descriptor instead.
 func (*NoteBackupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{60}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NoteBackupRequest) GetGateway() string {
@@ -4786,7 +5168,7 @@ type NoteBackupReply struct {
 
 func (x *NoteBackupReply) Reset() {
 	*x = NoteBackupReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4798,7 +5180,7 @@ func (x *NoteBackupReply) String() string {
 func (*NoteBackupReply) ProtoMessage() {}
 
 func (x *NoteBackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4811,7 +5193,7 @@ func (x *NoteBackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteBackupReply.ProtoReflect.Descriptor instead.
 func (*NoteBackupReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{61}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{68}
 }
 
 type OpenVolumeRequest struct {
@@ -4831,7 +5213,7 @@ type OpenVolumeRequest struct {
 
 func (x *OpenVolumeRequest) Reset() {
 	*x = OpenVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4843,7 +5225,7 @@ func (x *OpenVolumeRequest) String() string {
 func (*OpenVolumeRequest) ProtoMessage() {}
 
 func (x *OpenVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4856,7 +5238,7 @@ func (x *OpenVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenVolumeRequest.ProtoReflect.Descriptor instead.
 func (*OpenVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{62}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *OpenVolumeRequest) GetVolume() string {
@@ -4938,7 +5320,7 @@ type OpenVolumeReply struct {
 
 func (x *OpenVolumeReply) Reset() {
 	*x = OpenVolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4950,7 +5332,7 @@ func (x *OpenVolumeReply) String() string {
 func (*OpenVolumeReply) ProtoMessage() {}
 
 func (x *OpenVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4963,7 +5345,7 @@ func (x *OpenVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenVolumeReply.ProtoReflect.Descriptor instead.
 func (*OpenVolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{63}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *OpenVolumeReply) GetVolume() *Volume {
@@ -5019,7 +5401,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5031,7 +5413,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5044,7 +5426,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{64}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Attachment) GetClient() string {
@@ -5074,7 +5456,7 @@ type NoteAttachedRequest struct {
 
 func (x *NoteAttachedRequest) Reset() {
 	*x = NoteAttachedRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5086,7 +5468,7 @@ func (x *NoteAttachedRequest) String() string {
 func (*NoteAttachedRequest) ProtoMessage() {}
 
 func (x *NoteAttachedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5099,7 +5481,7 @@ func (x *NoteAttachedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAttachedRequest.ProtoReflect.Descriptor instead.
 func (*NoteAttachedRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{65}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *NoteAttachedRequest) GetVolume() []byte {
@@ -5138,7 +5520,7 @@ type NoteAttachedReply struct {
 
 func (x *NoteAttachedReply) Reset() {
 	*x = NoteAttachedReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5150,7 +5532,7 @@ func (x *NoteAttachedReply) String() string {
 func (*NoteAttachedReply) ProtoMessage() {}
 
 func (x *NoteAttachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5163,7 +5545,7 @@ func (x *NoteAttachedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAttachedReply.ProtoReflect.Descriptor instead.
 func (*NoteAttachedReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{66}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{73}
 }
 
 type OpenDoneRequest struct {
@@ -5177,7 +5559,7 @@ type OpenDoneRequest struct {
 
 func (x *OpenDoneRequest) Reset() {
 	*x = OpenDoneRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5571,7 @@ func (x *OpenDoneRequest) String() string {
 func (*OpenDoneRequest) ProtoMessage() {}
 
 func (x *OpenDoneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5584,7 @@ func (x *OpenDoneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenDoneRequest.ProtoReflect.Descriptor instead.
 func (*OpenDoneRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{67}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *OpenDoneRequest) GetVolume() []byte {
@@ -5234,7 +5616,7 @@ type OpenDoneReply struct {
 
 func (x *OpenDoneReply) Reset() {
 	*x = OpenDoneReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5246,7 +5628,7 @@ func (x *OpenDoneReply) String() string {
 func (*OpenDoneReply) ProtoMessage() {}
 
 func (x *OpenDoneReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5259,7 +5641,7 @@ func (x *OpenDoneReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenDoneReply.ProtoReflect.Descriptor instead.
 func (*OpenDoneReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{68}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{75}
 }
 
 // EndOriginRequest says that a volume has all its data; over: that its backup does not need the moment
@@ -5275,7 +5657,7 @@ type EndOriginRequest struct {
 
 func (x *EndOriginRequest) Reset() {
 	*x = EndOriginRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5287,7 +5669,7 @@ func (x *EndOriginRequest) String() string {
 func (*EndOriginRequest) ProtoMessage() {}
 
 func (x *EndOriginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5300,7 +5682,7 @@ func (x *EndOriginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndOriginRequest.ProtoReflect.Descriptor instead.
 func (*EndOriginRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{69}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *EndOriginRequest) GetVolume() []byte {
@@ -5332,7 +5714,7 @@ type EndOriginReply struct {
 
 func (x *EndOriginReply) Reset() {
 	*x = EndOriginReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5344,7 +5726,7 @@ func (x *EndOriginReply) String() string {
 func (*EndOriginReply) ProtoMessage() {}
 
 func (x *EndOriginReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5357,7 +5739,7 @@ func (x *EndOriginReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndOriginReply.ProtoReflect.Descriptor instead.
 func (*EndOriginReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{70}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{77}
 }
 
 // NoteRewrittenRequest says that all data of an encrypted volume before a byte has its newest data key.
@@ -5376,7 +5758,7 @@ type NoteRewrittenRequest struct {
 
 func (x *NoteRewrittenRequest) Reset() {
 	*x = NoteRewrittenRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5388,7 +5770,7 @@ func (x *NoteRewrittenRequest) String() string {
 func (*NoteRewrittenRequest) ProtoMessage() {}
 
 func (x *NoteRewrittenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5401,7 +5783,7 @@ func (x *NoteRewrittenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteRewrittenRequest.ProtoReflect.Descriptor instead.
 func (*NoteRewrittenRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{71}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *NoteRewrittenRequest) GetVolume() []byte {
@@ -5454,7 +5836,7 @@ type NoteRewrittenReply struct {
 
 func (x *NoteRewrittenReply) Reset() {
 	*x = NoteRewrittenReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5466,7 +5848,7 @@ func (x *NoteRewrittenReply) String() string {
 func (*NoteRewrittenReply) ProtoMessage() {}
 
 func (x *NoteRewrittenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5479,7 +5861,7 @@ func (x *NoteRewrittenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteRewrittenReply.ProtoReflect.Descriptor instead.
 func (*NoteRewrittenReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{72}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{79}
 }
 
 type CloseVolumeRequest struct {
@@ -5493,7 +5875,7 @@ type CloseVolumeRequest struct {
 
 func (x *CloseVolumeRequest) Reset() {
 	*x = CloseVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5505,7 +5887,7 @@ func (x *CloseVolumeRequest) String() string {
 func (*CloseVolumeRequest) ProtoMessage() {}
 
 func (x *CloseVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5518,7 +5900,7 @@ func (x *CloseVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CloseVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{73}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CloseVolumeRequest) GetVolume() []byte {
@@ -5550,7 +5932,7 @@ type CloseVolumeReply struct {
 
 func (x *CloseVolumeReply) Reset() {
 	*x = CloseVolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +5944,7 @@ func (x *CloseVolumeReply) String() string {
 func (*CloseVolumeReply) ProtoMessage() {}
 
 func (x *CloseVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,7 +5957,7 @@ func (x *CloseVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseVolumeReply.ProtoReflect.Descriptor instead.
 func (*CloseVolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{74}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{81}
 }
 
 type SegmentHealth struct {
@@ -5593,7 +5975,7 @@ type SegmentHealth struct {
 
 func (x *SegmentHealth) Reset() {
 	*x = SegmentHealth{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5987,7 @@ func (x *SegmentHealth) String() string {
 func (*SegmentHealth) ProtoMessage() {}
 
 func (x *SegmentHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +6000,7 @@ func (x *SegmentHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentHealth.ProtoReflect.Descriptor instead.
 func (*SegmentHealth) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{75}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SegmentHealth) GetPg() uint32 {
@@ -5691,7 +6073,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5703,7 +6085,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5716,7 +6098,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{76}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RenewLeaseRequest) GetVolume() []byte {
@@ -5824,7 +6206,7 @@ type ServedClient struct {
 
 func (x *ServedClient) Reset() {
 	*x = ServedClient{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +6218,7 @@ func (x *ServedClient) String() string {
 func (*ServedClient) ProtoMessage() {}
 
 func (x *ServedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +6231,7 @@ func (x *ServedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedClient.ProtoReflect.Descriptor instead.
 func (*ServedClient) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{77}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ServedClient) GetCertificate() string {
@@ -5903,7 +6285,7 @@ type LackingCopies struct {
 
 func (x *LackingCopies) Reset() {
 	*x = LackingCopies{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5915,7 +6297,7 @@ func (x *LackingCopies) String() string {
 func (*LackingCopies) ProtoMessage() {}
 
 func (x *LackingCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5928,7 +6310,7 @@ func (x *LackingCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LackingCopies.ProtoReflect.Descriptor instead.
 func (*LackingCopies) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{78}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *LackingCopies) GetPgs() []uint32 {
@@ -5976,7 +6358,7 @@ type ClientNames struct {
 
 func (x *ClientNames) Reset() {
 	*x = ClientNames{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5988,7 +6370,7 @@ func (x *ClientNames) String() string {
 func (*ClientNames) ProtoMessage() {}
 
 func (x *ClientNames) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6001,7 +6383,7 @@ func (x *ClientNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientNames.ProtoReflect.Descriptor instead.
 func (*ClientNames) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{79}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ClientNames) GetNames() []string {
@@ -6022,7 +6404,7 @@ type NodeStart struct {
 
 func (x *NodeStart) Reset() {
 	*x = NodeStart{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6034,7 +6416,7 @@ func (x *NodeStart) String() string {
 func (*NodeStart) ProtoMessage() {}
 
 func (x *NodeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6047,7 +6429,7 @@ func (x *NodeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStart.ProtoReflect.Descriptor instead.
 func (*NodeStart) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{80}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *NodeStart) GetNode() string {
@@ -6075,7 +6457,7 @@ type PGMembership struct {
 
 func (x *PGMembership) Reset() {
 	*x = PGMembership{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6087,7 +6469,7 @@ func (x *PGMembership) String() string {
 func (*PGMembership) ProtoMessage() {}
 
 func (x *PGMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6100,7 +6482,7 @@ func (x *PGMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PGMembership.ProtoReflect.Descriptor instead.
 func (*PGMembership) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{81}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PGMembership) GetPg() uint32 {
@@ -6139,7 +6521,7 @@ type RenewLeaseReply struct {
 
 func (x *RenewLeaseReply) Reset() {
 	*x = RenewLeaseReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6151,7 +6533,7 @@ func (x *RenewLeaseReply) String() string {
 func (*RenewLeaseReply) ProtoMessage() {}
 
 func (x *RenewLeaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6164,7 +6546,7 @@ func (x *RenewLeaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseReply.ProtoReflect.Descriptor instead.
 func (*RenewLeaseReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{82}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RenewLeaseReply) GetSize() uint64 {
@@ -6261,7 +6643,7 @@ type RenewLeasesRequest struct {
 
 func (x *RenewLeasesRequest) Reset() {
 	*x = RenewLeasesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6273,7 +6655,7 @@ func (x *RenewLeasesRequest) String() string {
 func (*RenewLeasesRequest) ProtoMessage() {}
 
 func (x *RenewLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6286,7 +6668,7 @@ func (x *RenewLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeasesRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{83}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RenewLeasesRequest) GetLeases() []*RenewLeaseRequest {
@@ -6305,7 +6687,7 @@ type RenewLeasesReply struct {
 
 func (x *RenewLeasesReply) Reset() {
 	*x = RenewLeasesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6699,7 @@ func (x *RenewLeasesReply) String() string {
 func (*RenewLeasesReply) ProtoMessage() {}
 
 func (x *RenewLeasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6712,7 @@ func (x *RenewLeasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeasesReply.ProtoReflect.Descriptor instead.
 func (*RenewLeasesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{84}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RenewLeasesReply) GetLeases() []*RenewedLease {
@@ -6352,7 +6734,7 @@ type RenewedLease struct {
 
 func (x *RenewedLease) Reset() {
 	*x = RenewedLease{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6746,7 @@ func (x *RenewedLease) String() string {
 func (*RenewedLease) ProtoMessage() {}
 
 func (x *RenewedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6759,7 @@ func (x *RenewedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewedLease.ProtoReflect.Descriptor instead.
 func (*RenewedLease) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{85}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RenewedLease) GetReply() *RenewLeaseReply {
@@ -6414,7 +6796,7 @@ type NodeRef struct {
 
 func (x *NodeRef) Reset() {
 	*x = NodeRef{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6426,7 +6808,7 @@ func (x *NodeRef) String() string {
 func (*NodeRef) ProtoMessage() {}
 
 func (x *NodeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6439,7 +6821,7 @@ func (x *NodeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRef.ProtoReflect.Descriptor instead.
 func (*NodeRef) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{86}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *NodeRef) GetNode() string {
@@ -6490,7 +6872,7 @@ type Segment struct {
 
 func (x *Segment) Reset() {
 	*x = Segment{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6502,7 +6884,7 @@ func (x *Segment) String() string {
 func (*Segment) ProtoMessage() {}
 
 func (x *Segment) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6515,7 +6897,7 @@ func (x *Segment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Segment.ProtoReflect.Descriptor instead.
 func (*Segment) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{87}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Segment) GetId() []byte {
@@ -6562,7 +6944,7 @@ type QuorumSet struct {
 
 func (x *QuorumSet) Reset() {
 	*x = QuorumSet{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6574,7 +6956,7 @@ func (x *QuorumSet) String() string {
 func (*QuorumSet) ProtoMessage() {}
 
 func (x *QuorumSet) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6587,7 +6969,7 @@ func (x *QuorumSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumSet.ProtoReflect.Descriptor instead.
 func (*QuorumSet) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{88}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *QuorumSet) GetMembers() []uint32 {
@@ -6613,7 +6995,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6625,7 +7007,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6638,7 +7020,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{89}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PG) GetIndex() uint32 {
@@ -6708,7 +7090,7 @@ type EnsurePGRequest struct {
 
 func (x *EnsurePGRequest) Reset() {
 	*x = EnsurePGRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6720,7 +7102,7 @@ func (x *EnsurePGRequest) String() string {
 func (*EnsurePGRequest) ProtoMessage() {}
 
 func (x *EnsurePGRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6733,7 +7115,7 @@ func (x *EnsurePGRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnsurePGRequest.ProtoReflect.Descriptor instead.
 func (*EnsurePGRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{90}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *EnsurePGRequest) GetVolume() []byte {
@@ -6769,7 +7151,7 @@ type ListPGsRequest struct {
 
 func (x *ListPGsRequest) Reset() {
 	*x = ListPGsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6781,7 +7163,7 @@ func (x *ListPGsRequest) String() string {
 func (*ListPGsRequest) ProtoMessage() {}
 
 func (x *ListPGsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6794,7 +7176,7 @@ func (x *ListPGsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPGsRequest.ProtoReflect.Descriptor instead.
 func (*ListPGsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{91}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListPGsRequest) GetVolume() string {
@@ -6838,7 +7220,7 @@ type PGsReply struct {
 
 func (x *PGsReply) Reset() {
 	*x = PGsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6850,7 +7232,7 @@ func (x *PGsReply) String() string {
 func (*PGsReply) ProtoMessage() {}
 
 func (x *PGsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6863,7 +7245,7 @@ func (x *PGsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PGsReply.ProtoReflect.Descriptor instead.
 func (*PGsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{92}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *PGsReply) GetNodes() []*NodeRef {
@@ -6916,7 +7298,7 @@ type ReplaceSegmentRequest struct {
 
 func (x *ReplaceSegmentRequest) Reset() {
 	*x = ReplaceSegmentRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6928,7 +7310,7 @@ func (x *ReplaceSegmentRequest) String() string {
 func (*ReplaceSegmentRequest) ProtoMessage() {}
 
 func (x *ReplaceSegmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7323,7 @@ func (x *ReplaceSegmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceSegmentRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceSegmentRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{93}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReplaceSegmentRequest) GetVolume() string {
@@ -6992,7 +7374,7 @@ type ReduceGroupRequest struct {
 
 func (x *ReduceGroupRequest) Reset() {
 	*x = ReduceGroupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7004,7 +7386,7 @@ func (x *ReduceGroupRequest) String() string {
 func (*ReduceGroupRequest) ProtoMessage() {}
 
 func (x *ReduceGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7017,7 +7399,7 @@ func (x *ReduceGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReduceGroupRequest.ProtoReflect.Descriptor instead.
 func (*ReduceGroupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{94}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReduceGroupRequest) GetVolume() string {
@@ -7052,7 +7434,7 @@ type RestoreGroupRequest struct {
 
 func (x *RestoreGroupRequest) Reset() {
 	*x = RestoreGroupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7446,7 @@ func (x *RestoreGroupRequest) String() string {
 func (*RestoreGroupRequest) ProtoMessage() {}
 
 func (x *RestoreGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7077,7 +7459,7 @@ func (x *RestoreGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreGroupRequest.ProtoReflect.Descriptor instead.
 func (*RestoreGroupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{95}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RestoreGroupRequest) GetVolume() string {
@@ -7108,7 +7490,7 @@ type ChangeRequest struct {
 
 func (x *ChangeRequest) Reset() {
 	*x = ChangeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7120,7 +7502,7 @@ func (x *ChangeRequest) String() string {
 func (*ChangeRequest) ProtoMessage() {}
 
 func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7133,7 +7515,7 @@ func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{96}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ChangeRequest) GetVolume() []byte {
@@ -7180,7 +7562,7 @@ type TrustGroupRequest struct {
 
 func (x *TrustGroupRequest) Reset() {
 	*x = TrustGroupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7192,7 +7574,7 @@ func (x *TrustGroupRequest) String() string {
 func (*TrustGroupRequest) ProtoMessage() {}
 
 func (x *TrustGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7205,7 +7587,7 @@ func (x *TrustGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustGroupRequest.ProtoReflect.Descriptor instead.
 func (*TrustGroupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{97}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *TrustGroupRequest) GetVolume() []byte {
@@ -7244,7 +7626,7 @@ type TrustGroupReply struct {
 
 func (x *TrustGroupReply) Reset() {
 	*x = TrustGroupReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7256,7 +7638,7 @@ func (x *TrustGroupReply) String() string {
 func (*TrustGroupReply) ProtoMessage() {}
 
 func (x *TrustGroupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7269,7 +7651,7 @@ func (x *TrustGroupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustGroupReply.ProtoReflect.Descriptor instead.
 func (*TrustGroupReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{98}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{105}
 }
 
 type Member struct {
@@ -7288,7 +7670,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7300,7 +7682,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7313,7 +7695,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{99}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Member) GetId() string {
@@ -7385,7 +7767,7 @@ type MemberCondition struct {
 
 func (x *MemberCondition) Reset() {
 	*x = MemberCondition{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7397,7 +7779,7 @@ func (x *MemberCondition) String() string {
 func (*MemberCondition) ProtoMessage() {}
 
 func (x *MemberCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7410,7 +7792,7 @@ func (x *MemberCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberCondition.ProtoReflect.Descriptor instead.
 func (*MemberCondition) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{100}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *MemberCondition) GetApplied() uint64 {
@@ -7484,7 +7866,7 @@ type ClusterInfoRequest struct {
 
 func (x *ClusterInfoRequest) Reset() {
 	*x = ClusterInfoRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7496,7 +7878,7 @@ func (x *ClusterInfoRequest) String() string {
 func (*ClusterInfoRequest) ProtoMessage() {}
 
 func (x *ClusterInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7509,7 +7891,7 @@ func (x *ClusterInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfoRequest.ProtoReflect.Descriptor instead.
 func (*ClusterInfoRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{101}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{108}
 }
 
 type ClusterInfoReply struct {
@@ -7526,7 +7908,7 @@ type ClusterInfoReply struct {
 
 func (x *ClusterInfoReply) Reset() {
 	*x = ClusterInfoReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7538,7 +7920,7 @@ func (x *ClusterInfoReply) String() string {
 func (*ClusterInfoReply) ProtoMessage() {}
 
 func (x *ClusterInfoReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7551,7 +7933,7 @@ func (x *ClusterInfoReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfoReply.ProtoReflect.Descriptor instead.
 func (*ClusterInfoReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{102}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ClusterInfoReply) GetCluster() []byte {
@@ -7610,7 +7992,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7622,7 +8004,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7635,7 +8017,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{103}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *JoinRequest) GetMember() *Member {
@@ -7688,7 +8070,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7700,7 +8082,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7713,7 +8095,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{104}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{111}
 }
 
 type RemoveMemberRequest struct {
@@ -7725,7 +8107,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7737,7 +8119,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7750,7 +8132,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{105}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -7768,7 +8150,7 @@ type RemoveMemberReply struct {
 
 func (x *RemoveMemberReply) Reset() {
 	*x = RemoveMemberReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7780,7 +8162,7 @@ func (x *RemoveMemberReply) String() string {
 func (*RemoveMemberReply) ProtoMessage() {}
 
 func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7793,7 +8175,7 @@ func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberReply.ProtoReflect.Descriptor instead.
 func (*RemoveMemberReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{106}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{113}
 }
 
 // UpgradeRequest has the cluster go over to the newest level that all members
@@ -7806,7 +8188,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7818,7 +8200,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7831,7 +8213,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{107}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{114}
 }
 
 type UpgradeReply struct {
@@ -7843,7 +8225,7 @@ type UpgradeReply struct {
 
 func (x *UpgradeReply) Reset() {
 	*x = UpgradeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7855,7 +8237,7 @@ func (x *UpgradeReply) String() string {
 func (*UpgradeReply) ProtoMessage() {}
 
 func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7868,7 +8250,7 @@ func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeReply.ProtoReflect.Descriptor instead.
 func (*UpgradeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{108}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *UpgradeReply) GetLevel() uint32 {
@@ -7887,7 +8269,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7899,7 +8281,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7912,7 +8294,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{109}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{116}
 }
 
 // SettingsReply has all settings that the leader knows, for people and for scripts.
@@ -7925,7 +8307,7 @@ type SettingsReply struct {
 
 func (x *SettingsReply) Reset() {
 	*x = SettingsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7937,7 +8319,7 @@ func (x *SettingsReply) String() string {
 func (*SettingsReply) ProtoMessage() {}
 
 func (x *SettingsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7950,7 +8332,7 @@ func (x *SettingsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsReply.ProtoReflect.Descriptor instead.
 func (*SettingsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{110}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SettingsReply) GetSettings() []*Setting {
@@ -7976,7 +8358,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7988,7 +8370,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8001,7 +8383,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{111}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Setting) GetName() string {
@@ -8070,7 +8452,7 @@ type SetSettingsRequest struct {
 
 func (x *SetSettingsRequest) Reset() {
 	*x = SetSettingsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8082,7 +8464,7 @@ func (x *SetSettingsRequest) String() string {
 func (*SetSettingsRequest) ProtoMessage() {}
 
 func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8095,7 +8477,7 @@ func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*SetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{112}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SetSettingsRequest) GetChanges() []*SettingChange {
@@ -8115,7 +8497,7 @@ type SettingChange struct {
 
 func (x *SettingChange) Reset() {
 	*x = SettingChange{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8127,7 +8509,7 @@ func (x *SettingChange) String() string {
 func (*SettingChange) ProtoMessage() {}
 
 func (x *SettingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8140,7 +8522,7 @@ func (x *SettingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingChange.ProtoReflect.Descriptor instead.
 func (*SettingChange) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{113}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SettingChange) GetName() string {
@@ -8169,7 +8551,7 @@ type PauseChangesRequest struct {
 
 func (x *PauseChangesRequest) Reset() {
 	*x = PauseChangesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8181,7 +8563,7 @@ func (x *PauseChangesRequest) String() string {
 func (*PauseChangesRequest) ProtoMessage() {}
 
 func (x *PauseChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8194,7 +8576,7 @@ func (x *PauseChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseChangesRequest.ProtoReflect.Descriptor instead.
 func (*PauseChangesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{114}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PauseChangesRequest) GetRepair() bool {
@@ -8226,7 +8608,7 @@ type PauseChangesReply struct {
 
 func (x *PauseChangesReply) Reset() {
 	*x = PauseChangesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8238,7 +8620,7 @@ func (x *PauseChangesReply) String() string {
 func (*PauseChangesReply) ProtoMessage() {}
 
 func (x *PauseChangesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8251,7 +8633,7 @@ func (x *PauseChangesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseChangesReply.ProtoReflect.Descriptor instead.
 func (*PauseChangesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{115}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{122}
 }
 
 // RebalanceRequest has copies move until the disks of each zone are alike.
@@ -8265,7 +8647,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8277,7 +8659,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8290,7 +8672,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{116}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RebalanceRequest) GetWithin() uint32 {
@@ -8320,7 +8702,7 @@ type RebalanceReply struct {
 
 func (x *RebalanceReply) Reset() {
 	*x = RebalanceReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8714,7 @@ func (x *RebalanceReply) String() string {
 func (*RebalanceReply) ProtoMessage() {}
 
 func (x *RebalanceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8727,7 @@ func (x *RebalanceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceReply.ProtoReflect.Descriptor instead.
 func (*RebalanceReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{117}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RebalanceReply) GetDisks() []*DiskShare {
@@ -8390,7 +8772,7 @@ type DiskShare struct {
 
 func (x *DiskShare) Reset() {
 	*x = DiskShare{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8402,7 +8784,7 @@ func (x *DiskShare) String() string {
 func (*DiskShare) ProtoMessage() {}
 
 func (x *DiskShare) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8415,7 +8797,7 @@ func (x *DiskShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskShare.ProtoReflect.Descriptor instead.
 func (*DiskShare) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{118}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DiskShare) GetNode() string {
@@ -8465,7 +8847,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8477,7 +8859,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8490,7 +8872,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{119}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Event) GetAtNs() int64 {
@@ -8524,7 +8906,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8536,7 +8918,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8549,7 +8931,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{120}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ListEventsRequest) GetAfterNs() int64 {
@@ -8568,7 +8950,7 @@ type ListEventsReply struct {
 
 func (x *ListEventsReply) Reset() {
 	*x = ListEventsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8580,7 +8962,7 @@ func (x *ListEventsReply) String() string {
 func (*ListEventsReply) ProtoMessage() {}
 
 func (x *ListEventsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8593,7 +8975,7 @@ func (x *ListEventsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsReply.ProtoReflect.Descriptor instead.
 func (*ListEventsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{121}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListEventsReply) GetEvents() []*Event {
@@ -8617,7 +8999,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8629,7 +9011,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8642,7 +9024,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{122}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Problem) GetSubject() string {
@@ -8707,7 +9089,7 @@ type VolumeStatus struct {
 
 func (x *VolumeStatus) Reset() {
 	*x = VolumeStatus{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8719,7 +9101,7 @@ func (x *VolumeStatus) String() string {
 func (*VolumeStatus) ProtoMessage() {}
 
 func (x *VolumeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8732,7 +9114,7 @@ func (x *VolumeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeStatus.ProtoReflect.Descriptor instead.
 func (*VolumeStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{123}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *VolumeStatus) GetVolume() *Volume {
@@ -8821,7 +9203,7 @@ type MapVolumesRequest struct {
 
 func (x *MapVolumesRequest) Reset() {
 	*x = MapVolumesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8833,7 +9215,7 @@ func (x *MapVolumesRequest) String() string {
 func (*MapVolumesRequest) ProtoMessage() {}
 
 func (x *MapVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8846,7 +9228,7 @@ func (x *MapVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapVolumesRequest.ProtoReflect.Descriptor instead.
 func (*MapVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{124}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *MapVolumesRequest) GetVolumes() [][]byte {
@@ -8865,7 +9247,7 @@ type MapVolumesReply struct {
 
 func (x *MapVolumesReply) Reset() {
 	*x = MapVolumesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8877,7 +9259,7 @@ func (x *MapVolumesReply) String() string {
 func (*MapVolumesReply) ProtoMessage() {}
 
 func (x *MapVolumesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8890,7 +9272,7 @@ func (x *MapVolumesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapVolumesReply.ProtoReflect.Descriptor instead.
 func (*MapVolumesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{125}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *MapVolumesReply) GetMaps() []*VolumeMap {
@@ -8911,7 +9293,7 @@ type VolumeMap struct {
 
 func (x *VolumeMap) Reset() {
 	*x = VolumeMap{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8923,7 +9305,7 @@ func (x *VolumeMap) String() string {
 func (*VolumeMap) ProtoMessage() {}
 
 func (x *VolumeMap) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8936,7 +9318,7 @@ func (x *VolumeMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeMap.ProtoReflect.Descriptor instead.
 func (*VolumeMap) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{126}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *VolumeMap) GetVolume() []byte {
@@ -8966,7 +9348,7 @@ type ReducedPG struct {
 
 func (x *ReducedPG) Reset() {
 	*x = ReducedPG{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8978,7 +9360,7 @@ func (x *ReducedPG) String() string {
 func (*ReducedPG) ProtoMessage() {}
 
 func (x *ReducedPG) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8991,7 +9373,7 @@ func (x *ReducedPG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReducedPG.ProtoReflect.Descriptor instead.
 func (*ReducedPG) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{127}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ReducedPG) GetPg() uint32 {
@@ -9039,7 +9421,7 @@ type PGChange struct {
 
 func (x *PGChange) Reset() {
 	*x = PGChange{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9051,7 +9433,7 @@ func (x *PGChange) String() string {
 func (*PGChange) ProtoMessage() {}
 
 func (x *PGChange) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +9446,7 @@ func (x *PGChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PGChange.ProtoReflect.Descriptor instead.
 func (*PGChange) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{128}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *PGChange) GetPg() uint32 {
@@ -9133,7 +9515,7 @@ type DamageReport struct {
 
 func (x *DamageReport) Reset() {
 	*x = DamageReport{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9145,7 +9527,7 @@ func (x *DamageReport) String() string {
 func (*DamageReport) ProtoMessage() {}
 
 func (x *DamageReport) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9158,7 +9540,7 @@ func (x *DamageReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamageReport.ProtoReflect.Descriptor instead.
 func (*DamageReport) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{129}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *DamageReport) GetNode() string {
@@ -9183,7 +9565,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9195,7 +9577,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9208,7 +9590,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{130}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{137}
 }
 
 type StatusReply struct {
@@ -9220,13 +9602,15 @@ type StatusReply struct {
 	Damage        []*DamageReport        `protobuf:"bytes,5,rep,name=damage,proto3" json:"damage,omitempty"`
 	Problems      []*Problem             `protobuf:"bytes,6,rep,name=problems,proto3" json:"problems,omitempty"`
 	Level         uint32                 `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
+	Gateways      []*Gateway             `protobuf:"bytes,20,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	Warnings      []*Problem             `protobuf:"bytes,21,rep,name=warnings,proto3" json:"warnings,omitempty"` // they do not make the cluster unhealthy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9622,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9635,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{131}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *StatusReply) GetCluster() []byte {
@@ -9303,11 +9687,49 @@ func (x *StatusReply) GetLevel() uint32 {
 	return 0
 }
 
+func (x *StatusReply) GetGateways() []*Gateway {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
+func (x *StatusReply) GetWarnings() []*Problem {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 var File_metadata_metadatapb_api_proto protoreflect.FileDescriptor
 
 const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\n" +
-	"\x1dmetadata/metadatapb/api.proto\x12\x13sextant.metadata.v1\"o\n" +
+	"\x1dmetadata/metadatapb/api.proto\x12\x13sextant.metadata.v1\"8\n" +
+	"\n" +
+	"RelayFrame\x12\x16\n" +
+	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"d\n" +
+	"\aGateway\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
+	"\tsilent_ns\x18\x03 \x01(\x04R\bsilentNs\x12\x12\n" +
+	"\x04down\x18\x04 \x01(\bR\x04down\"\x80\x01\n" +
+	"\rGatewayNotice\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\x12\x17\n" +
+	"\aleft_ns\x18\x04 \x01(\x03R\x06leftNs\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xa2\x01\n" +
+	"\x14ReportGatewayRequest\x12\x18\n" +
+	"\agateway\x18\x01 \x01(\tR\agateway\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12<\n" +
+	"\anotices\x18\x03 \x03(\v2\".sextant.metadata.v1.GatewayNoticeR\anotices\x12\x18\n" +
+	"\agoodbye\x18\x04 \x01(\bR\agoodbye\"\x14\n" +
+	"\x12ReportGatewayReply\"0\n" +
+	"\x14RemoveGatewayRequest\x12\x18\n" +
+	"\agateway\x18\x01 \x01(\tR\agateway\"\x14\n" +
+	"\x12RemoveGatewayReply\"o\n" +
 	"\vErrorDetail\x122\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1e.sextant.metadata.v1.ErrorKindR\x04kind\x12\x14\n" +
 	"\x05retry\x18\x02 \x01(\bR\x05retry\x12\x16\n" +
@@ -10012,7 +10434,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\fDamageReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12<\n" +
 	"\asegment\x18\x02 \x01(\v2\".sextant.metadata.v1.SegmentReportR\asegment\"\x0f\n" +
-	"\rStatusRequest\"\xd7\x02\n" +
+	"\rStatusRequest\"\xcb\x03\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x125\n" +
 	"\amembers\x18\x02 \x03(\v2\x1b.sextant.metadata.v1.MemberR\amembers\x12/\n" +
@@ -10020,7 +10442,9 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\avolumes\x18\x04 \x03(\v2!.sextant.metadata.v1.VolumeStatusR\avolumes\x129\n" +
 	"\x06damage\x18\x05 \x03(\v2!.sextant.metadata.v1.DamageReportR\x06damage\x128\n" +
 	"\bproblems\x18\x06 \x03(\v2\x1c.sextant.metadata.v1.ProblemR\bproblems\x12\x14\n" +
-	"\x05level\x18\a \x01(\rR\x05level*\xf4\x02\n" +
+	"\x05level\x18\a \x01(\rR\x05level\x128\n" +
+	"\bgateways\x18\x14 \x03(\v2\x1c.sextant.metadata.v1.GatewayR\bgateways\x128\n" +
+	"\bwarnings\x18\x15 \x03(\v2\x1c.sextant.metadata.v1.ProblemR\bwarnings*\xf4\x02\n" +
 	"\tErrorKind\x12\x16\n" +
 	"\x12ERROR_KIND_UNKNOWN\x10\x00\x12\x16\n" +
 	"\x12ERROR_KIND_INVALID\x10\x01\x12\x18\n" +
@@ -10117,7 +10541,12 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\vGetSettings\x12'.sextant.metadata.v1.GetSettingsRequest\x1a\".sextant.metadata.v1.SettingsReply\x12Z\n" +
 	"\vSetSettings\x12'.sextant.metadata.v1.SetSettingsRequest\x1a\".sextant.metadata.v1.SettingsReply\x12`\n" +
 	"\fPauseChanges\x12(.sextant.metadata.v1.PauseChangesRequest\x1a&.sextant.metadata.v1.PauseChangesReply\x12W\n" +
-	"\tRebalance\x12%.sextant.metadata.v1.RebalanceRequest\x1a#.sextant.metadata.v1.RebalanceReplyB4Z2github.com/sextantdisk/sextant/metadata/metadatapbb\x06proto3"
+	"\tRebalance\x12%.sextant.metadata.v1.RebalanceRequest\x1a#.sextant.metadata.v1.RebalanceReply2\xd4\x01\n" +
+	"\bGateways\x12c\n" +
+	"\rReportGateway\x12).sextant.metadata.v1.ReportGatewayRequest\x1a'.sextant.metadata.v1.ReportGatewayReply\x12c\n" +
+	"\rRemoveGateway\x12).sextant.metadata.v1.RemoveGatewayRequest\x1a'.sextant.metadata.v1.RemoveGatewayReply2V\n" +
+	"\x05Relay\x12M\n" +
+	"\x05Relay\x12\x1f.sextant.metadata.v1.RelayFrame\x1a\x1f.sextant.metadata.v1.RelayFrame(\x010\x01B4Z2github.com/sextantdisk/sextant/metadata/metadatapbb\x06proto3"
 
 var (
 	file_metadata_metadatapb_api_proto_rawDescOnce sync.Once
@@ -10132,340 +10561,356 @@ func file_metadata_metadatapb_api_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_metadatapb_api_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_metadata_metadatapb_api_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_metadata_metadatapb_api_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
 var file_metadata_metadatapb_api_proto_goTypes = []any{
 	(ErrorKind)(0),                // 0: sextant.metadata.v1.ErrorKind
 	(NodeState)(0),                // 1: sextant.metadata.v1.NodeState
 	(OpenState)(0),                // 2: sextant.metadata.v1.OpenState
 	(SegmentState)(0),             // 3: sextant.metadata.v1.SegmentState
-	(*ErrorDetail)(nil),           // 4: sextant.metadata.v1.ErrorDetail
-	(*RegisterNodeRequest)(nil),   // 5: sextant.metadata.v1.RegisterNodeRequest
-	(*RegisterNodeReply)(nil),     // 6: sextant.metadata.v1.RegisterNodeReply
-	(*SegmentRef)(nil),            // 7: sextant.metadata.v1.SegmentRef
-	(*SegmentReport)(nil),         // 8: sextant.metadata.v1.SegmentReport
-	(*HeartbeatRequest)(nil),      // 9: sextant.metadata.v1.HeartbeatRequest
-	(*VolumeUse)(nil),             // 10: sextant.metadata.v1.VolumeUse
-	(*DiskHealth)(nil),            // 11: sextant.metadata.v1.DiskHealth
-	(*Pulls)(nil),                 // 12: sextant.metadata.v1.Pulls
-	(*Scrub)(nil),                 // 13: sextant.metadata.v1.Scrub
-	(*HeartbeatReply)(nil),        // 14: sextant.metadata.v1.HeartbeatReply
-	(*Reached)(nil),               // 15: sextant.metadata.v1.Reached
-	(*Card)(nil),                  // 16: sextant.metadata.v1.Card
-	(*ListCopiesRequest)(nil),     // 17: sextant.metadata.v1.ListCopiesRequest
-	(*ListCopiesReply)(nil),       // 18: sextant.metadata.v1.ListCopiesReply
-	(*ListedCopy)(nil),            // 19: sextant.metadata.v1.ListedCopy
-	(*TrustedSegment)(nil),        // 20: sextant.metadata.v1.TrustedSegment
-	(*Node)(nil),                  // 21: sextant.metadata.v1.Node
-	(*ListNodesRequest)(nil),      // 22: sextant.metadata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),        // 23: sextant.metadata.v1.ListNodesReply
-	(*SetNodeStateRequest)(nil),   // 24: sextant.metadata.v1.SetNodeStateRequest
-	(*SetNodeStateReply)(nil),     // 25: sextant.metadata.v1.SetNodeStateReply
-	(*ScrubNodeRequest)(nil),      // 26: sextant.metadata.v1.ScrubNodeRequest
-	(*ScrubNodeReply)(nil),        // 27: sextant.metadata.v1.ScrubNodeReply
-	(*MaintainNodeRequest)(nil),   // 28: sextant.metadata.v1.MaintainNodeRequest
-	(*MaintainNodeReply)(nil),     // 29: sextant.metadata.v1.MaintainNodeReply
-	(*ReplaceNodesRequest)(nil),   // 30: sextant.metadata.v1.ReplaceNodesRequest
-	(*ReplaceNodesReply)(nil),     // 31: sextant.metadata.v1.ReplaceNodesReply
-	(*Volume)(nil),                // 32: sextant.metadata.v1.Volume
-	(*Access)(nil),                // 33: sextant.metadata.v1.Access
-	(*AllowedClient)(nil),         // 34: sextant.metadata.v1.AllowedClient
-	(*VolumeKeys)(nil),            // 35: sextant.metadata.v1.VolumeKeys
-	(*KeyHolder)(nil),             // 36: sextant.metadata.v1.KeyHolder
-	(*Origin)(nil),                // 37: sextant.metadata.v1.Origin
-	(*CreateVolumeRequest)(nil),   // 38: sextant.metadata.v1.CreateVolumeRequest
-	(*VolumeReply)(nil),           // 39: sextant.metadata.v1.VolumeReply
-	(*ListVolumesRequest)(nil),    // 40: sextant.metadata.v1.ListVolumesRequest
-	(*ListVolumesReply)(nil),      // 41: sextant.metadata.v1.ListVolumesReply
-	(*GetVolumeRequest)(nil),      // 42: sextant.metadata.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),   // 43: sextant.metadata.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),   // 44: sextant.metadata.v1.DeleteVolumeRequest
-	(*DeleteVolumeReply)(nil),     // 45: sextant.metadata.v1.DeleteVolumeReply
-	(*UndeleteVolumeRequest)(nil), // 46: sextant.metadata.v1.UndeleteVolumeRequest
-	(*RenameVolumeRequest)(nil),   // 47: sextant.metadata.v1.RenameVolumeRequest
-	(*SetVolumeRequest)(nil),      // 48: sextant.metadata.v1.SetVolumeRequest
-	(*ChangeAccessRequest)(nil),   // 49: sextant.metadata.v1.ChangeAccessRequest
-	(*SetVolumeKeysRequest)(nil),  // 50: sextant.metadata.v1.SetVolumeKeysRequest
-	(*Quota)(nil),                 // 51: sextant.metadata.v1.Quota
-	(*SetQuotaRequest)(nil),       // 52: sextant.metadata.v1.SetQuotaRequest
-	(*ListQuotasRequest)(nil),     // 53: sextant.metadata.v1.ListQuotasRequest
-	(*ListQuotasReply)(nil),       // 54: sextant.metadata.v1.ListQuotasReply
-	(*Snapshot)(nil),              // 55: sextant.metadata.v1.Snapshot
-	(*CreateSnapshotRequest)(nil), // 56: sextant.metadata.v1.CreateSnapshotRequest
-	(*CreateSnapshotReply)(nil),   // 57: sextant.metadata.v1.CreateSnapshotReply
-	(*DeleteSnapshotRequest)(nil), // 58: sextant.metadata.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotReply)(nil),   // 59: sextant.metadata.v1.DeleteSnapshotReply
-	(*TakeMomentRequest)(nil),     // 60: sextant.metadata.v1.TakeMomentRequest
-	(*TakeMomentReply)(nil),       // 61: sextant.metadata.v1.TakeMomentReply
-	(*ForgetMomentsRequest)(nil),  // 62: sextant.metadata.v1.ForgetMomentsRequest
-	(*ForgetMomentsReply)(nil),    // 63: sextant.metadata.v1.ForgetMomentsReply
-	(*NoteBackupRequest)(nil),     // 64: sextant.metadata.v1.NoteBackupRequest
-	(*NoteBackupReply)(nil),       // 65: sextant.metadata.v1.NoteBackupReply
-	(*OpenVolumeRequest)(nil),     // 66: sextant.metadata.v1.OpenVolumeRequest
-	(*OpenVolumeReply)(nil),       // 67: sextant.metadata.v1.OpenVolumeReply
-	(*Attachment)(nil),            // 68: sextant.metadata.v1.Attachment
-	(*NoteAttachedRequest)(nil),   // 69: sextant.metadata.v1.NoteAttachedRequest
-	(*NoteAttachedReply)(nil),     // 70: sextant.metadata.v1.NoteAttachedReply
-	(*OpenDoneRequest)(nil),       // 71: sextant.metadata.v1.OpenDoneRequest
-	(*OpenDoneReply)(nil),         // 72: sextant.metadata.v1.OpenDoneReply
-	(*EndOriginRequest)(nil),      // 73: sextant.metadata.v1.EndOriginRequest
-	(*EndOriginReply)(nil),        // 74: sextant.metadata.v1.EndOriginReply
-	(*NoteRewrittenRequest)(nil),  // 75: sextant.metadata.v1.NoteRewrittenRequest
-	(*NoteRewrittenReply)(nil),    // 76: sextant.metadata.v1.NoteRewrittenReply
-	(*CloseVolumeRequest)(nil),    // 77: sextant.metadata.v1.CloseVolumeRequest
-	(*CloseVolumeReply)(nil),      // 78: sextant.metadata.v1.CloseVolumeReply
-	(*SegmentHealth)(nil),         // 79: sextant.metadata.v1.SegmentHealth
-	(*RenewLeaseRequest)(nil),     // 80: sextant.metadata.v1.RenewLeaseRequest
-	(*ServedClient)(nil),          // 81: sextant.metadata.v1.ServedClient
-	(*LackingCopies)(nil),         // 82: sextant.metadata.v1.LackingCopies
-	(*ClientNames)(nil),           // 83: sextant.metadata.v1.ClientNames
-	(*NodeStart)(nil),             // 84: sextant.metadata.v1.NodeStart
-	(*PGMembership)(nil),          // 85: sextant.metadata.v1.PGMembership
-	(*RenewLeaseReply)(nil),       // 86: sextant.metadata.v1.RenewLeaseReply
-	(*RenewLeasesRequest)(nil),    // 87: sextant.metadata.v1.RenewLeasesRequest
-	(*RenewLeasesReply)(nil),      // 88: sextant.metadata.v1.RenewLeasesReply
-	(*RenewedLease)(nil),          // 89: sextant.metadata.v1.RenewedLease
-	(*NodeRef)(nil),               // 90: sextant.metadata.v1.NodeRef
-	(*Segment)(nil),               // 91: sextant.metadata.v1.Segment
-	(*QuorumSet)(nil),             // 92: sextant.metadata.v1.QuorumSet
-	(*PG)(nil),                    // 93: sextant.metadata.v1.PG
-	(*EnsurePGRequest)(nil),       // 94: sextant.metadata.v1.EnsurePGRequest
-	(*ListPGsRequest)(nil),        // 95: sextant.metadata.v1.ListPGsRequest
-	(*PGsReply)(nil),              // 96: sextant.metadata.v1.PGsReply
-	(*ReplaceSegmentRequest)(nil), // 97: sextant.metadata.v1.ReplaceSegmentRequest
-	(*ReduceGroupRequest)(nil),    // 98: sextant.metadata.v1.ReduceGroupRequest
-	(*RestoreGroupRequest)(nil),   // 99: sextant.metadata.v1.RestoreGroupRequest
-	(*ChangeRequest)(nil),         // 100: sextant.metadata.v1.ChangeRequest
-	(*TrustGroupRequest)(nil),     // 101: sextant.metadata.v1.TrustGroupRequest
-	(*TrustGroupReply)(nil),       // 102: sextant.metadata.v1.TrustGroupReply
-	(*Member)(nil),                // 103: sextant.metadata.v1.Member
-	(*MemberCondition)(nil),       // 104: sextant.metadata.v1.MemberCondition
-	(*ClusterInfoRequest)(nil),    // 105: sextant.metadata.v1.ClusterInfoRequest
-	(*ClusterInfoReply)(nil),      // 106: sextant.metadata.v1.ClusterInfoReply
-	(*JoinRequest)(nil),           // 107: sextant.metadata.v1.JoinRequest
-	(*JoinReply)(nil),             // 108: sextant.metadata.v1.JoinReply
-	(*RemoveMemberRequest)(nil),   // 109: sextant.metadata.v1.RemoveMemberRequest
-	(*RemoveMemberReply)(nil),     // 110: sextant.metadata.v1.RemoveMemberReply
-	(*UpgradeRequest)(nil),        // 111: sextant.metadata.v1.UpgradeRequest
-	(*UpgradeReply)(nil),          // 112: sextant.metadata.v1.UpgradeReply
-	(*GetSettingsRequest)(nil),    // 113: sextant.metadata.v1.GetSettingsRequest
-	(*SettingsReply)(nil),         // 114: sextant.metadata.v1.SettingsReply
-	(*Setting)(nil),               // 115: sextant.metadata.v1.Setting
-	(*SetSettingsRequest)(nil),    // 116: sextant.metadata.v1.SetSettingsRequest
-	(*SettingChange)(nil),         // 117: sextant.metadata.v1.SettingChange
-	(*PauseChangesRequest)(nil),   // 118: sextant.metadata.v1.PauseChangesRequest
-	(*PauseChangesReply)(nil),     // 119: sextant.metadata.v1.PauseChangesReply
-	(*RebalanceRequest)(nil),      // 120: sextant.metadata.v1.RebalanceRequest
-	(*RebalanceReply)(nil),        // 121: sextant.metadata.v1.RebalanceReply
-	(*DiskShare)(nil),             // 122: sextant.metadata.v1.DiskShare
-	(*Event)(nil),                 // 123: sextant.metadata.v1.Event
-	(*ListEventsRequest)(nil),     // 124: sextant.metadata.v1.ListEventsRequest
-	(*ListEventsReply)(nil),       // 125: sextant.metadata.v1.ListEventsReply
-	(*Problem)(nil),               // 126: sextant.metadata.v1.Problem
-	(*VolumeStatus)(nil),          // 127: sextant.metadata.v1.VolumeStatus
-	(*MapVolumesRequest)(nil),     // 128: sextant.metadata.v1.MapVolumesRequest
-	(*MapVolumesReply)(nil),       // 129: sextant.metadata.v1.MapVolumesReply
-	(*VolumeMap)(nil),             // 130: sextant.metadata.v1.VolumeMap
-	(*ReducedPG)(nil),             // 131: sextant.metadata.v1.ReducedPG
-	(*PGChange)(nil),              // 132: sextant.metadata.v1.PGChange
-	(*DamageReport)(nil),          // 133: sextant.metadata.v1.DamageReport
-	(*StatusRequest)(nil),         // 134: sextant.metadata.v1.StatusRequest
-	(*StatusReply)(nil),           // 135: sextant.metadata.v1.StatusReply
-	nil,                           // 136: sextant.metadata.v1.RenewLeaseRequest.CountersEntry
-	nil,                           // 137: sextant.metadata.v1.VolumeStatus.CountersEntry
+	(*RelayFrame)(nil),            // 4: sextant.metadata.v1.RelayFrame
+	(*Gateway)(nil),               // 5: sextant.metadata.v1.Gateway
+	(*GatewayNotice)(nil),         // 6: sextant.metadata.v1.GatewayNotice
+	(*ReportGatewayRequest)(nil),  // 7: sextant.metadata.v1.ReportGatewayRequest
+	(*ReportGatewayReply)(nil),    // 8: sextant.metadata.v1.ReportGatewayReply
+	(*RemoveGatewayRequest)(nil),  // 9: sextant.metadata.v1.RemoveGatewayRequest
+	(*RemoveGatewayReply)(nil),    // 10: sextant.metadata.v1.RemoveGatewayReply
+	(*ErrorDetail)(nil),           // 11: sextant.metadata.v1.ErrorDetail
+	(*RegisterNodeRequest)(nil),   // 12: sextant.metadata.v1.RegisterNodeRequest
+	(*RegisterNodeReply)(nil),     // 13: sextant.metadata.v1.RegisterNodeReply
+	(*SegmentRef)(nil),            // 14: sextant.metadata.v1.SegmentRef
+	(*SegmentReport)(nil),         // 15: sextant.metadata.v1.SegmentReport
+	(*HeartbeatRequest)(nil),      // 16: sextant.metadata.v1.HeartbeatRequest
+	(*VolumeUse)(nil),             // 17: sextant.metadata.v1.VolumeUse
+	(*DiskHealth)(nil),            // 18: sextant.metadata.v1.DiskHealth
+	(*Pulls)(nil),                 // 19: sextant.metadata.v1.Pulls
+	(*Scrub)(nil),                 // 20: sextant.metadata.v1.Scrub
+	(*HeartbeatReply)(nil),        // 21: sextant.metadata.v1.HeartbeatReply
+	(*Reached)(nil),               // 22: sextant.metadata.v1.Reached
+	(*Card)(nil),                  // 23: sextant.metadata.v1.Card
+	(*ListCopiesRequest)(nil),     // 24: sextant.metadata.v1.ListCopiesRequest
+	(*ListCopiesReply)(nil),       // 25: sextant.metadata.v1.ListCopiesReply
+	(*ListedCopy)(nil),            // 26: sextant.metadata.v1.ListedCopy
+	(*TrustedSegment)(nil),        // 27: sextant.metadata.v1.TrustedSegment
+	(*Node)(nil),                  // 28: sextant.metadata.v1.Node
+	(*ListNodesRequest)(nil),      // 29: sextant.metadata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),        // 30: sextant.metadata.v1.ListNodesReply
+	(*SetNodeStateRequest)(nil),   // 31: sextant.metadata.v1.SetNodeStateRequest
+	(*SetNodeStateReply)(nil),     // 32: sextant.metadata.v1.SetNodeStateReply
+	(*ScrubNodeRequest)(nil),      // 33: sextant.metadata.v1.ScrubNodeRequest
+	(*ScrubNodeReply)(nil),        // 34: sextant.metadata.v1.ScrubNodeReply
+	(*MaintainNodeRequest)(nil),   // 35: sextant.metadata.v1.MaintainNodeRequest
+	(*MaintainNodeReply)(nil),     // 36: sextant.metadata.v1.MaintainNodeReply
+	(*ReplaceNodesRequest)(nil),   // 37: sextant.metadata.v1.ReplaceNodesRequest
+	(*ReplaceNodesReply)(nil),     // 38: sextant.metadata.v1.ReplaceNodesReply
+	(*Volume)(nil),                // 39: sextant.metadata.v1.Volume
+	(*Access)(nil),                // 40: sextant.metadata.v1.Access
+	(*AllowedClient)(nil),         // 41: sextant.metadata.v1.AllowedClient
+	(*VolumeKeys)(nil),            // 42: sextant.metadata.v1.VolumeKeys
+	(*KeyHolder)(nil),             // 43: sextant.metadata.v1.KeyHolder
+	(*Origin)(nil),                // 44: sextant.metadata.v1.Origin
+	(*CreateVolumeRequest)(nil),   // 45: sextant.metadata.v1.CreateVolumeRequest
+	(*VolumeReply)(nil),           // 46: sextant.metadata.v1.VolumeReply
+	(*ListVolumesRequest)(nil),    // 47: sextant.metadata.v1.ListVolumesRequest
+	(*ListVolumesReply)(nil),      // 48: sextant.metadata.v1.ListVolumesReply
+	(*GetVolumeRequest)(nil),      // 49: sextant.metadata.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),   // 50: sextant.metadata.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),   // 51: sextant.metadata.v1.DeleteVolumeRequest
+	(*DeleteVolumeReply)(nil),     // 52: sextant.metadata.v1.DeleteVolumeReply
+	(*UndeleteVolumeRequest)(nil), // 53: sextant.metadata.v1.UndeleteVolumeRequest
+	(*RenameVolumeRequest)(nil),   // 54: sextant.metadata.v1.RenameVolumeRequest
+	(*SetVolumeRequest)(nil),      // 55: sextant.metadata.v1.SetVolumeRequest
+	(*ChangeAccessRequest)(nil),   // 56: sextant.metadata.v1.ChangeAccessRequest
+	(*SetVolumeKeysRequest)(nil),  // 57: sextant.metadata.v1.SetVolumeKeysRequest
+	(*Quota)(nil),                 // 58: sextant.metadata.v1.Quota
+	(*SetQuotaRequest)(nil),       // 59: sextant.metadata.v1.SetQuotaRequest
+	(*ListQuotasRequest)(nil),     // 60: sextant.metadata.v1.ListQuotasRequest
+	(*ListQuotasReply)(nil),       // 61: sextant.metadata.v1.ListQuotasReply
+	(*Snapshot)(nil),              // 62: sextant.metadata.v1.Snapshot
+	(*CreateSnapshotRequest)(nil), // 63: sextant.metadata.v1.CreateSnapshotRequest
+	(*CreateSnapshotReply)(nil),   // 64: sextant.metadata.v1.CreateSnapshotReply
+	(*DeleteSnapshotRequest)(nil), // 65: sextant.metadata.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotReply)(nil),   // 66: sextant.metadata.v1.DeleteSnapshotReply
+	(*TakeMomentRequest)(nil),     // 67: sextant.metadata.v1.TakeMomentRequest
+	(*TakeMomentReply)(nil),       // 68: sextant.metadata.v1.TakeMomentReply
+	(*ForgetMomentsRequest)(nil),  // 69: sextant.metadata.v1.ForgetMomentsRequest
+	(*ForgetMomentsReply)(nil),    // 70: sextant.metadata.v1.ForgetMomentsReply
+	(*NoteBackupRequest)(nil),     // 71: sextant.metadata.v1.NoteBackupRequest
+	(*NoteBackupReply)(nil),       // 72: sextant.metadata.v1.NoteBackupReply
+	(*OpenVolumeRequest)(nil),     // 73: sextant.metadata.v1.OpenVolumeRequest
+	(*OpenVolumeReply)(nil),       // 74: sextant.metadata.v1.OpenVolumeReply
+	(*Attachment)(nil),            // 75: sextant.metadata.v1.Attachment
+	(*NoteAttachedRequest)(nil),   // 76: sextant.metadata.v1.NoteAttachedRequest
+	(*NoteAttachedReply)(nil),     // 77: sextant.metadata.v1.NoteAttachedReply
+	(*OpenDoneRequest)(nil),       // 78: sextant.metadata.v1.OpenDoneRequest
+	(*OpenDoneReply)(nil),         // 79: sextant.metadata.v1.OpenDoneReply
+	(*EndOriginRequest)(nil),      // 80: sextant.metadata.v1.EndOriginRequest
+	(*EndOriginReply)(nil),        // 81: sextant.metadata.v1.EndOriginReply
+	(*NoteRewrittenRequest)(nil),  // 82: sextant.metadata.v1.NoteRewrittenRequest
+	(*NoteRewrittenReply)(nil),    // 83: sextant.metadata.v1.NoteRewrittenReply
+	(*CloseVolumeRequest)(nil),    // 84: sextant.metadata.v1.CloseVolumeRequest
+	(*CloseVolumeReply)(nil),      // 85: sextant.metadata.v1.CloseVolumeReply
+	(*SegmentHealth)(nil),         // 86: sextant.metadata.v1.SegmentHealth
+	(*RenewLeaseRequest)(nil),     // 87: sextant.metadata.v1.RenewLeaseRequest
+	(*ServedClient)(nil),          // 88: sextant.metadata.v1.ServedClient
+	(*LackingCopies)(nil),         // 89: sextant.metadata.v1.LackingCopies
+	(*ClientNames)(nil),           // 90: sextant.metadata.v1.ClientNames
+	(*NodeStart)(nil),             // 91: sextant.metadata.v1.NodeStart
+	(*PGMembership)(nil),          // 92: sextant.metadata.v1.PGMembership
+	(*RenewLeaseReply)(nil),       // 93: sextant.metadata.v1.RenewLeaseReply
+	(*RenewLeasesRequest)(nil),    // 94: sextant.metadata.v1.RenewLeasesRequest
+	(*RenewLeasesReply)(nil),      // 95: sextant.metadata.v1.RenewLeasesReply
+	(*RenewedLease)(nil),          // 96: sextant.metadata.v1.RenewedLease
+	(*NodeRef)(nil),               // 97: sextant.metadata.v1.NodeRef
+	(*Segment)(nil),               // 98: sextant.metadata.v1.Segment
+	(*QuorumSet)(nil),             // 99: sextant.metadata.v1.QuorumSet
+	(*PG)(nil),                    // 100: sextant.metadata.v1.PG
+	(*EnsurePGRequest)(nil),       // 101: sextant.metadata.v1.EnsurePGRequest
+	(*ListPGsRequest)(nil),        // 102: sextant.metadata.v1.ListPGsRequest
+	(*PGsReply)(nil),              // 103: sextant.metadata.v1.PGsReply
+	(*ReplaceSegmentRequest)(nil), // 104: sextant.metadata.v1.ReplaceSegmentRequest
+	(*ReduceGroupRequest)(nil),    // 105: sextant.metadata.v1.ReduceGroupRequest
+	(*RestoreGroupRequest)(nil),   // 106: sextant.metadata.v1.RestoreGroupRequest
+	(*ChangeRequest)(nil),         // 107: sextant.metadata.v1.ChangeRequest
+	(*TrustGroupRequest)(nil),     // 108: sextant.metadata.v1.TrustGroupRequest
+	(*TrustGroupReply)(nil),       // 109: sextant.metadata.v1.TrustGroupReply
+	(*Member)(nil),                // 110: sextant.metadata.v1.Member
+	(*MemberCondition)(nil),       // 111: sextant.metadata.v1.MemberCondition
+	(*ClusterInfoRequest)(nil),    // 112: sextant.metadata.v1.ClusterInfoRequest
+	(*ClusterInfoReply)(nil),      // 113: sextant.metadata.v1.ClusterInfoReply
+	(*JoinRequest)(nil),           // 114: sextant.metadata.v1.JoinRequest
+	(*JoinReply)(nil),             // 115: sextant.metadata.v1.JoinReply
+	(*RemoveMemberRequest)(nil),   // 116: sextant.metadata.v1.RemoveMemberRequest
+	(*RemoveMemberReply)(nil),     // 117: sextant.metadata.v1.RemoveMemberReply
+	(*UpgradeRequest)(nil),        // 118: sextant.metadata.v1.UpgradeRequest
+	(*UpgradeReply)(nil),          // 119: sextant.metadata.v1.UpgradeReply
+	(*GetSettingsRequest)(nil),    // 120: sextant.metadata.v1.GetSettingsRequest
+	(*SettingsReply)(nil),         // 121: sextant.metadata.v1.SettingsReply
+	(*Setting)(nil),               // 122: sextant.metadata.v1.Setting
+	(*SetSettingsRequest)(nil),    // 123: sextant.metadata.v1.SetSettingsRequest
+	(*SettingChange)(nil),         // 124: sextant.metadata.v1.SettingChange
+	(*PauseChangesRequest)(nil),   // 125: sextant.metadata.v1.PauseChangesRequest
+	(*PauseChangesReply)(nil),     // 126: sextant.metadata.v1.PauseChangesReply
+	(*RebalanceRequest)(nil),      // 127: sextant.metadata.v1.RebalanceRequest
+	(*RebalanceReply)(nil),        // 128: sextant.metadata.v1.RebalanceReply
+	(*DiskShare)(nil),             // 129: sextant.metadata.v1.DiskShare
+	(*Event)(nil),                 // 130: sextant.metadata.v1.Event
+	(*ListEventsRequest)(nil),     // 131: sextant.metadata.v1.ListEventsRequest
+	(*ListEventsReply)(nil),       // 132: sextant.metadata.v1.ListEventsReply
+	(*Problem)(nil),               // 133: sextant.metadata.v1.Problem
+	(*VolumeStatus)(nil),          // 134: sextant.metadata.v1.VolumeStatus
+	(*MapVolumesRequest)(nil),     // 135: sextant.metadata.v1.MapVolumesRequest
+	(*MapVolumesReply)(nil),       // 136: sextant.metadata.v1.MapVolumesReply
+	(*VolumeMap)(nil),             // 137: sextant.metadata.v1.VolumeMap
+	(*ReducedPG)(nil),             // 138: sextant.metadata.v1.ReducedPG
+	(*PGChange)(nil),              // 139: sextant.metadata.v1.PGChange
+	(*DamageReport)(nil),          // 140: sextant.metadata.v1.DamageReport
+	(*StatusRequest)(nil),         // 141: sextant.metadata.v1.StatusRequest
+	(*StatusReply)(nil),           // 142: sextant.metadata.v1.StatusReply
+	nil,                           // 143: sextant.metadata.v1.RenewLeaseRequest.CountersEntry
+	nil,                           // 144: sextant.metadata.v1.VolumeStatus.CountersEntry
 }
 var file_metadata_metadatapb_api_proto_depIdxs = []int32{
-	0,   // 0: sextant.metadata.v1.ErrorDetail.kind:type_name -> sextant.metadata.v1.ErrorKind
-	7,   // 1: sextant.metadata.v1.SegmentReport.ref:type_name -> sextant.metadata.v1.SegmentRef
-	8,   // 2: sextant.metadata.v1.HeartbeatRequest.segments:type_name -> sextant.metadata.v1.SegmentReport
-	7,   // 3: sextant.metadata.v1.HeartbeatRequest.dropped:type_name -> sextant.metadata.v1.SegmentRef
-	11,  // 4: sextant.metadata.v1.HeartbeatRequest.health:type_name -> sextant.metadata.v1.DiskHealth
-	10,  // 5: sextant.metadata.v1.HeartbeatRequest.uses:type_name -> sextant.metadata.v1.VolumeUse
-	15,  // 6: sextant.metadata.v1.HeartbeatRequest.reached:type_name -> sextant.metadata.v1.Reached
-	13,  // 7: sextant.metadata.v1.DiskHealth.scrub:type_name -> sextant.metadata.v1.Scrub
-	12,  // 8: sextant.metadata.v1.DiskHealth.pulls:type_name -> sextant.metadata.v1.Pulls
-	1,   // 9: sextant.metadata.v1.HeartbeatReply.state:type_name -> sextant.metadata.v1.NodeState
-	7,   // 10: sextant.metadata.v1.HeartbeatReply.drop:type_name -> sextant.metadata.v1.SegmentRef
-	20,  // 11: sextant.metadata.v1.HeartbeatReply.trust:type_name -> sextant.metadata.v1.TrustedSegment
-	90,  // 12: sextant.metadata.v1.HeartbeatReply.ask:type_name -> sextant.metadata.v1.NodeRef
-	32,  // 13: sextant.metadata.v1.Card.volume:type_name -> sextant.metadata.v1.Volume
-	96,  // 14: sextant.metadata.v1.Card.group:type_name -> sextant.metadata.v1.PGsReply
-	19,  // 15: sextant.metadata.v1.ListCopiesRequest.copies:type_name -> sextant.metadata.v1.ListedCopy
-	7,   // 16: sextant.metadata.v1.ListedCopy.ref:type_name -> sextant.metadata.v1.SegmentRef
-	7,   // 17: sextant.metadata.v1.TrustedSegment.ref:type_name -> sextant.metadata.v1.SegmentRef
-	1,   // 18: sextant.metadata.v1.Node.state:type_name -> sextant.metadata.v1.NodeState
-	11,  // 19: sextant.metadata.v1.Node.health:type_name -> sextant.metadata.v1.DiskHealth
-	21,  // 20: sextant.metadata.v1.ListNodesReply.nodes:type_name -> sextant.metadata.v1.Node
-	1,   // 21: sextant.metadata.v1.SetNodeStateRequest.state:type_name -> sextant.metadata.v1.NodeState
-	2,   // 22: sextant.metadata.v1.Volume.open_state:type_name -> sextant.metadata.v1.OpenState
-	37,  // 23: sextant.metadata.v1.Volume.origin:type_name -> sextant.metadata.v1.Origin
-	33,  // 24: sextant.metadata.v1.Volume.access:type_name -> sextant.metadata.v1.Access
-	35,  // 25: sextant.metadata.v1.Volume.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	34,  // 26: sextant.metadata.v1.Access.clients:type_name -> sextant.metadata.v1.AllowedClient
-	36,  // 27: sextant.metadata.v1.VolumeKeys.holders:type_name -> sextant.metadata.v1.KeyHolder
-	37,  // 28: sextant.metadata.v1.CreateVolumeRequest.origin:type_name -> sextant.metadata.v1.Origin
-	33,  // 29: sextant.metadata.v1.CreateVolumeRequest.access:type_name -> sextant.metadata.v1.Access
-	35,  // 30: sextant.metadata.v1.CreateVolumeRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	32,  // 31: sextant.metadata.v1.VolumeReply.volume:type_name -> sextant.metadata.v1.Volume
-	32,  // 32: sextant.metadata.v1.ListVolumesReply.volumes:type_name -> sextant.metadata.v1.Volume
-	34,  // 33: sextant.metadata.v1.ChangeAccessRequest.allow:type_name -> sextant.metadata.v1.AllowedClient
-	35,  // 34: sextant.metadata.v1.SetVolumeKeysRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	51,  // 35: sextant.metadata.v1.ListQuotasReply.quotas:type_name -> sextant.metadata.v1.Quota
-	55,  // 36: sextant.metadata.v1.CreateSnapshotRequest.snapshot:type_name -> sextant.metadata.v1.Snapshot
-	55,  // 37: sextant.metadata.v1.TakeMomentReply.taken:type_name -> sextant.metadata.v1.Snapshot
-	55,  // 38: sextant.metadata.v1.ForgetMomentsReply.snapshots:type_name -> sextant.metadata.v1.Snapshot
-	32,  // 39: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
-	68,  // 40: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
-	68,  // 41: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
-	3,   // 42: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
-	79,  // 43: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	136, // 44: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
-	85,  // 45: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
-	84,  // 46: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
-	83,  // 47: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
-	82,  // 48: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
-	15,  // 49: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
-	81,  // 50: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
-	85,  // 51: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
-	33,  // 52: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
-	80,  // 53: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
-	89,  // 54: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
-	86,  // 55: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
-	0,   // 56: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
-	91,  // 57: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
-	92,  // 58: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
-	90,  // 59: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
-	93,  // 60: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
-	104, // 61: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
-	103, // 62: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
-	104, // 63: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
-	103, // 64: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
-	115, // 65: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
-	117, // 66: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
-	122, // 67: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
-	123, // 68: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
-	32,  // 69: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
-	79,  // 70: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	137, // 71: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
-	132, // 72: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
-	131, // 73: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
-	130, // 74: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
-	8,   // 75: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
-	103, // 76: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
-	21,  // 77: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
-	127, // 78: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
-	133, // 79: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
-	126, // 80: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
-	5,   // 81: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
-	9,   // 82: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
-	22,  // 83: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
-	24,  // 84: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
-	26,  // 85: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
-	28,  // 86: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
-	30,  // 87: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
-	17,  // 88: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
-	38,  // 89: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
-	40,  // 90: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
-	42,  // 91: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
-	43,  // 92: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
-	44,  // 93: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
-	47,  // 94: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
-	48,  // 95: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
-	49,  // 96: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
-	46,  // 97: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
-	50,  // 98: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
-	52,  // 99: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
-	53,  // 100: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
-	56,  // 101: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
-	58,  // 102: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
-	60,  // 103: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
-	62,  // 104: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
-	66,  // 105: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
-	71,  // 106: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
-	77,  // 107: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
-	73,  // 108: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
-	75,  // 109: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
-	69,  // 110: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
-	80,  // 111: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
-	87,  // 112: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
-	64,  // 113: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
-	94,  // 114: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
-	95,  // 115: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
-	97,  // 116: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
-	98,  // 117: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
-	99,  // 118: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
-	100, // 119: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
-	100, // 120: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
-	100, // 121: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
-	101, // 122: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
-	134, // 123: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
-	128, // 124: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
-	124, // 125: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
-	105, // 126: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
-	107, // 127: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
-	109, // 128: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
-	111, // 129: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
-	113, // 130: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
-	116, // 131: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
-	118, // 132: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
-	120, // 133: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
-	6,   // 134: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
-	14,  // 135: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
-	23,  // 136: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
-	25,  // 137: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
-	27,  // 138: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
-	29,  // 139: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
-	31,  // 140: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
-	18,  // 141: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
-	39,  // 142: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
-	41,  // 143: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
-	39,  // 144: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	39,  // 145: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
-	45,  // 146: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
-	39,  // 147: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
-	39,  // 148: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	39,  // 149: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
-	39,  // 150: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
-	39,  // 151: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
-	54,  // 152: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
-	54,  // 153: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
-	57,  // 154: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
-	59,  // 155: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
-	61,  // 156: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
-	63,  // 157: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
-	67,  // 158: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
-	72,  // 159: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
-	78,  // 160: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
-	74,  // 161: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
-	76,  // 162: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
-	70,  // 163: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
-	86,  // 164: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
-	88,  // 165: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
-	65,  // 166: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
-	96,  // 167: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
-	96,  // 168: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
-	96,  // 169: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
-	96,  // 170: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
-	96,  // 171: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
-	96,  // 172: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
-	96,  // 173: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
-	96,  // 174: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
-	102, // 175: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
-	135, // 176: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
-	129, // 177: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
-	125, // 178: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
-	106, // 179: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
-	108, // 180: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
-	110, // 181: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
-	112, // 182: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
-	114, // 183: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	114, // 184: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	119, // 185: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
-	121, // 186: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
-	134, // [134:187] is the sub-list for method output_type
-	81,  // [81:134] is the sub-list for method input_type
-	81,  // [81:81] is the sub-list for extension type_name
-	81,  // [81:81] is the sub-list for extension extendee
-	0,   // [0:81] is the sub-list for field type_name
+	6,   // 0: sextant.metadata.v1.ReportGatewayRequest.notices:type_name -> sextant.metadata.v1.GatewayNotice
+	0,   // 1: sextant.metadata.v1.ErrorDetail.kind:type_name -> sextant.metadata.v1.ErrorKind
+	14,  // 2: sextant.metadata.v1.SegmentReport.ref:type_name -> sextant.metadata.v1.SegmentRef
+	15,  // 3: sextant.metadata.v1.HeartbeatRequest.segments:type_name -> sextant.metadata.v1.SegmentReport
+	14,  // 4: sextant.metadata.v1.HeartbeatRequest.dropped:type_name -> sextant.metadata.v1.SegmentRef
+	18,  // 5: sextant.metadata.v1.HeartbeatRequest.health:type_name -> sextant.metadata.v1.DiskHealth
+	17,  // 6: sextant.metadata.v1.HeartbeatRequest.uses:type_name -> sextant.metadata.v1.VolumeUse
+	22,  // 7: sextant.metadata.v1.HeartbeatRequest.reached:type_name -> sextant.metadata.v1.Reached
+	20,  // 8: sextant.metadata.v1.DiskHealth.scrub:type_name -> sextant.metadata.v1.Scrub
+	19,  // 9: sextant.metadata.v1.DiskHealth.pulls:type_name -> sextant.metadata.v1.Pulls
+	1,   // 10: sextant.metadata.v1.HeartbeatReply.state:type_name -> sextant.metadata.v1.NodeState
+	14,  // 11: sextant.metadata.v1.HeartbeatReply.drop:type_name -> sextant.metadata.v1.SegmentRef
+	27,  // 12: sextant.metadata.v1.HeartbeatReply.trust:type_name -> sextant.metadata.v1.TrustedSegment
+	97,  // 13: sextant.metadata.v1.HeartbeatReply.ask:type_name -> sextant.metadata.v1.NodeRef
+	39,  // 14: sextant.metadata.v1.Card.volume:type_name -> sextant.metadata.v1.Volume
+	103, // 15: sextant.metadata.v1.Card.group:type_name -> sextant.metadata.v1.PGsReply
+	26,  // 16: sextant.metadata.v1.ListCopiesRequest.copies:type_name -> sextant.metadata.v1.ListedCopy
+	14,  // 17: sextant.metadata.v1.ListedCopy.ref:type_name -> sextant.metadata.v1.SegmentRef
+	14,  // 18: sextant.metadata.v1.TrustedSegment.ref:type_name -> sextant.metadata.v1.SegmentRef
+	1,   // 19: sextant.metadata.v1.Node.state:type_name -> sextant.metadata.v1.NodeState
+	18,  // 20: sextant.metadata.v1.Node.health:type_name -> sextant.metadata.v1.DiskHealth
+	28,  // 21: sextant.metadata.v1.ListNodesReply.nodes:type_name -> sextant.metadata.v1.Node
+	1,   // 22: sextant.metadata.v1.SetNodeStateRequest.state:type_name -> sextant.metadata.v1.NodeState
+	2,   // 23: sextant.metadata.v1.Volume.open_state:type_name -> sextant.metadata.v1.OpenState
+	44,  // 24: sextant.metadata.v1.Volume.origin:type_name -> sextant.metadata.v1.Origin
+	40,  // 25: sextant.metadata.v1.Volume.access:type_name -> sextant.metadata.v1.Access
+	42,  // 26: sextant.metadata.v1.Volume.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	41,  // 27: sextant.metadata.v1.Access.clients:type_name -> sextant.metadata.v1.AllowedClient
+	43,  // 28: sextant.metadata.v1.VolumeKeys.holders:type_name -> sextant.metadata.v1.KeyHolder
+	44,  // 29: sextant.metadata.v1.CreateVolumeRequest.origin:type_name -> sextant.metadata.v1.Origin
+	40,  // 30: sextant.metadata.v1.CreateVolumeRequest.access:type_name -> sextant.metadata.v1.Access
+	42,  // 31: sextant.metadata.v1.CreateVolumeRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	39,  // 32: sextant.metadata.v1.VolumeReply.volume:type_name -> sextant.metadata.v1.Volume
+	39,  // 33: sextant.metadata.v1.ListVolumesReply.volumes:type_name -> sextant.metadata.v1.Volume
+	41,  // 34: sextant.metadata.v1.ChangeAccessRequest.allow:type_name -> sextant.metadata.v1.AllowedClient
+	42,  // 35: sextant.metadata.v1.SetVolumeKeysRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	58,  // 36: sextant.metadata.v1.ListQuotasReply.quotas:type_name -> sextant.metadata.v1.Quota
+	62,  // 37: sextant.metadata.v1.CreateSnapshotRequest.snapshot:type_name -> sextant.metadata.v1.Snapshot
+	62,  // 38: sextant.metadata.v1.TakeMomentReply.taken:type_name -> sextant.metadata.v1.Snapshot
+	62,  // 39: sextant.metadata.v1.ForgetMomentsReply.snapshots:type_name -> sextant.metadata.v1.Snapshot
+	39,  // 40: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
+	75,  // 41: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
+	75,  // 42: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
+	3,   // 43: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
+	86,  // 44: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	143, // 45: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
+	92,  // 46: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
+	91,  // 47: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
+	90,  // 48: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
+	89,  // 49: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
+	22,  // 50: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
+	88,  // 51: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
+	92,  // 52: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
+	40,  // 53: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
+	87,  // 54: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
+	96,  // 55: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
+	93,  // 56: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
+	0,   // 57: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
+	98,  // 58: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
+	99,  // 59: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
+	97,  // 60: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
+	100, // 61: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
+	111, // 62: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 63: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
+	111, // 64: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 65: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
+	122, // 66: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
+	124, // 67: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
+	129, // 68: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
+	130, // 69: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
+	39,  // 70: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
+	86,  // 71: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	144, // 72: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
+	139, // 73: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
+	138, // 74: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
+	137, // 75: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
+	15,  // 76: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
+	110, // 77: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
+	28,  // 78: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
+	134, // 79: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
+	140, // 80: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
+	133, // 81: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
+	5,   // 82: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
+	133, // 83: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
+	12,  // 84: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
+	16,  // 85: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
+	29,  // 86: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
+	31,  // 87: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
+	33,  // 88: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
+	35,  // 89: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
+	37,  // 90: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
+	24,  // 91: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
+	45,  // 92: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
+	47,  // 93: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
+	49,  // 94: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
+	50,  // 95: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
+	51,  // 96: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
+	54,  // 97: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
+	55,  // 98: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
+	56,  // 99: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
+	53,  // 100: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
+	57,  // 101: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
+	59,  // 102: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
+	60,  // 103: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
+	63,  // 104: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
+	65,  // 105: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
+	67,  // 106: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
+	69,  // 107: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
+	73,  // 108: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
+	78,  // 109: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
+	84,  // 110: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
+	80,  // 111: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
+	82,  // 112: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
+	76,  // 113: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
+	87,  // 114: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
+	94,  // 115: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
+	71,  // 116: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
+	101, // 117: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
+	102, // 118: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
+	104, // 119: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
+	105, // 120: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
+	106, // 121: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
+	107, // 122: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 123: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 124: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
+	108, // 125: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
+	141, // 126: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
+	135, // 127: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
+	131, // 128: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
+	112, // 129: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
+	114, // 130: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
+	116, // 131: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
+	118, // 132: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
+	120, // 133: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
+	123, // 134: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
+	125, // 135: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
+	127, // 136: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
+	7,   // 137: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
+	9,   // 138: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
+	4,   // 139: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
+	13,  // 140: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
+	21,  // 141: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
+	30,  // 142: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
+	32,  // 143: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
+	34,  // 144: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
+	36,  // 145: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
+	38,  // 146: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
+	25,  // 147: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
+	46,  // 148: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
+	48,  // 149: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
+	46,  // 150: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 151: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
+	52,  // 152: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
+	46,  // 153: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 154: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 155: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 156: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 157: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
+	61,  // 158: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
+	61,  // 159: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
+	64,  // 160: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
+	66,  // 161: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
+	68,  // 162: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
+	70,  // 163: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
+	74,  // 164: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
+	79,  // 165: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
+	85,  // 166: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
+	81,  // 167: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
+	83,  // 168: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
+	77,  // 169: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
+	93,  // 170: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
+	95,  // 171: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
+	72,  // 172: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
+	103, // 173: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
+	103, // 174: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
+	103, // 175: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
+	103, // 176: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 177: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 178: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
+	103, // 179: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
+	103, // 180: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
+	109, // 181: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
+	142, // 182: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
+	136, // 183: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
+	132, // 184: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
+	113, // 185: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
+	115, // 186: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
+	117, // 187: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
+	119, // 188: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
+	121, // 189: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	121, // 190: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	126, // 191: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
+	128, // 192: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
+	8,   // 193: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
+	10,  // 194: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
+	4,   // 195: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
+	140, // [140:196] is the sub-list for method output_type
+	84,  // [84:140] is the sub-list for method input_type
+	84,  // [84:84] is the sub-list for extension type_name
+	84,  // [84:84] is the sub-list for extension extendee
+	0,   // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_metadata_metadatapb_api_proto_init() }
@@ -10473,20 +10918,20 @@ func file_metadata_metadatapb_api_proto_init() {
 	if File_metadata_metadatapb_api_proto != nil {
 		return
 	}
-	file_metadata_metadatapb_api_proto_msgTypes[28].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[44].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[48].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[76].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[123].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[35].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[51].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[55].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[83].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[130].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_metadatapb_api_proto_rawDesc), len(file_metadata_metadatapb_api_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   134,
+			NumMessages:   141,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   3,
 		},
 		GoTypes:           file_metadata_metadatapb_api_proto_goTypes,
 		DependencyIndexes: file_metadata_metadatapb_api_proto_depIdxs,

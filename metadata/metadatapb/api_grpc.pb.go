@@ -2123,3 +2123,249 @@ var Metadata_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "metadata/metadatapb/api.proto",
 }
+
+const (
+	Gateways_ReportGateway_FullMethodName = "/sextant.metadata.v1.Gateways/ReportGateway"
+	Gateways_RemoveGateway_FullMethodName = "/sextant.metadata.v1.Gateways/RemoveGateway"
+)
+
+// GatewaysClient is the client API for Gateways service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Gateways keeps the list of running gateways (L7). Calls that are newer than the last
+// release get a service of their own, so that the released Go interfaces stay as they are.
+type GatewaysClient interface {
+	ReportGateway(ctx context.Context, in *ReportGatewayRequest, opts ...grpc.CallOption) (*ReportGatewayReply, error)
+	RemoveGateway(ctx context.Context, in *RemoveGatewayRequest, opts ...grpc.CallOption) (*RemoveGatewayReply, error)
+}
+
+type gatewaysClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewGatewaysClient(cc grpc.ClientConnInterface) GatewaysClient {
+	return &gatewaysClient{cc}
+}
+
+func (c *gatewaysClient) ReportGateway(ctx context.Context, in *ReportGatewayRequest, opts ...grpc.CallOption) (*ReportGatewayReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportGatewayReply)
+	err := c.cc.Invoke(ctx, Gateways_ReportGateway_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *gatewaysClient) RemoveGateway(ctx context.Context, in *RemoveGatewayRequest, opts ...grpc.CallOption) (*RemoveGatewayReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveGatewayReply)
+	err := c.cc.Invoke(ctx, Gateways_RemoveGateway_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// GatewaysServer is the server API for Gateways service.
+// All implementations must embed UnimplementedGatewaysServer
+// for forward compatibility.
+//
+// Gateways keeps the list of running gateways (L7). Calls that are newer than the last
+// release get a service of their own, so that the released Go interfaces stay as they are.
+type GatewaysServer interface {
+	ReportGateway(context.Context, *ReportGatewayRequest) (*ReportGatewayReply, error)
+	RemoveGateway(context.Context, *RemoveGatewayRequest) (*RemoveGatewayReply, error)
+	mustEmbedUnimplementedGatewaysServer()
+}
+
+// UnimplementedGatewaysServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedGatewaysServer struct{}
+
+func (UnimplementedGatewaysServer) ReportGateway(context.Context, *ReportGatewayRequest) (*ReportGatewayReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportGateway not implemented")
+}
+func (UnimplementedGatewaysServer) RemoveGateway(context.Context, *RemoveGatewayRequest) (*RemoveGatewayReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveGateway not implemented")
+}
+func (UnimplementedGatewaysServer) mustEmbedUnimplementedGatewaysServer() {}
+func (UnimplementedGatewaysServer) testEmbeddedByValue()                  {}
+
+// UnsafeGatewaysServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to GatewaysServer will
+// result in compilation errors.
+type UnsafeGatewaysServer interface {
+	mustEmbedUnimplementedGatewaysServer()
+}
+
+func RegisterGatewaysServer(s grpc.ServiceRegistrar, srv GatewaysServer) {
+	// If the following call panics, it indicates UnimplementedGatewaysServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Gateways_ServiceDesc, srv)
+}
+
+func _Gateways_ReportGateway_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportGatewayRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewaysServer).ReportGateway(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Gateways_ReportGateway_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewaysServer).ReportGateway(ctx, req.(*ReportGatewayRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Gateways_RemoveGateway_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveGatewayRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GatewaysServer).RemoveGateway(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Gateways_RemoveGateway_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GatewaysServer).RemoveGateway(ctx, req.(*RemoveGatewayRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Gateways_ServiceDesc is the grpc.ServiceDesc for Gateways service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Gateways_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "sextant.metadata.v1.Gateways",
+	HandlerType: (*GatewaysServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ReportGateway",
+			Handler:    _Gateways_ReportGateway_Handler,
+		},
+		{
+			MethodName: "RemoveGateway",
+			Handler:    _Gateways_RemoveGateway_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "metadata/metadatapb/api.proto",
+}
+
+const (
+	Relay_Relay_FullMethodName = "/sextant.metadata.v1.Relay/Relay"
+)
+
+// RelayClient is the client API for Relay service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Relay carries a connection to the leader for a caller that cannot reach it (L14).
+type RelayClient interface {
+	Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RelayFrame, RelayFrame], error)
+}
+
+type relayClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewRelayClient(cc grpc.ClientConnInterface) RelayClient {
+	return &relayClient{cc}
+}
+
+func (c *relayClient) Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RelayFrame, RelayFrame], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Relay_ServiceDesc.Streams[0], Relay_Relay_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[RelayFrame, RelayFrame]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Relay_RelayClient = grpc.BidiStreamingClient[RelayFrame, RelayFrame]
+
+// RelayServer is the server API for Relay service.
+// All implementations must embed UnimplementedRelayServer
+// for forward compatibility.
+//
+// Relay carries a connection to the leader for a caller that cannot reach it (L14).
+type RelayServer interface {
+	Relay(grpc.BidiStreamingServer[RelayFrame, RelayFrame]) error
+	mustEmbedUnimplementedRelayServer()
+}
+
+// UnimplementedRelayServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedRelayServer struct{}
+
+func (UnimplementedRelayServer) Relay(grpc.BidiStreamingServer[RelayFrame, RelayFrame]) error {
+	return status.Error(codes.Unimplemented, "method Relay not implemented")
+}
+func (UnimplementedRelayServer) mustEmbedUnimplementedRelayServer() {}
+func (UnimplementedRelayServer) testEmbeddedByValue()               {}
+
+// UnsafeRelayServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to RelayServer will
+// result in compilation errors.
+type UnsafeRelayServer interface {
+	mustEmbedUnimplementedRelayServer()
+}
+
+func RegisterRelayServer(s grpc.ServiceRegistrar, srv RelayServer) {
+	// If the following call panics, it indicates UnimplementedRelayServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Relay_ServiceDesc, srv)
+}
+
+func _Relay_Relay_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(RelayServer).Relay(&grpc.GenericServerStream[RelayFrame, RelayFrame]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Relay_RelayServer = grpc.BidiStreamingServer[RelayFrame, RelayFrame]
+
+// Relay_ServiceDesc is the grpc.ServiceDesc for Relay service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Relay_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "sextant.metadata.v1.Relay",
+	HandlerType: (*RelayServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Relay",
+			Handler:       _Relay_Relay_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
+	Metadata: "metadata/metadatapb/api.proto",
+}
