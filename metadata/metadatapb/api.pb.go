@@ -1105,6 +1105,7 @@ type HeartbeatRequest struct {
 	Whole           [][]byte               `protobuf:"bytes,20,rep,name=whole,proto3" json:"whole,omitempty"`                                             // of the volumes named so last, those of which all cards here say it
 	CertificateDays uint32                 `protobuf:"varint,21,opt,name=certificate_days,json=certificateDays,proto3" json:"certificate_days,omitempty"` // its certificate for the cluster expires within so many; 0: not soon
 	Level           uint32                 `protobuf:"varint,40,opt,name=level,proto3" json:"level,omitempty"`                                            // that the daemon knows
+	Writers         []*ActiveWriter        `protobuf:"bytes,50,rep,name=writers,proto3" json:"writers,omitempty"`                                         // that wrote to or pinged a copy here since the last heartbeat (L13)
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1291,6 +1292,13 @@ func (x *HeartbeatRequest) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *HeartbeatRequest) GetWriters() []*ActiveWriter {
+	if x != nil {
+		return x.Writers
+	}
+	return nil
 }
 
 // VolumeUse is what a node has of a volume.
@@ -1731,6 +1739,7 @@ type HeartbeatReply struct {
 	Keep          []byte                 `protobuf:"bytes,13,opt,name=keep,proto3" json:"keep,omitempty"`                                // id of a volume that nobody uses, and whose changes it is to carry on; empty: none
 	Whole         [][]byte               `protobuf:"bytes,14,rep,name=whole,proto3" json:"whole,omitempty"`                              // ids of volumes that have all their data, whatever they were made from: cards are to say it
 	Seek          [][]byte               `protobuf:"bytes,15,rep,name=seek,proto3" json:"seek,omitempty"`                                // ids of volumes of which it has fewer copies than are placed on it: it is to report the missing ones
+	Fence         [][]byte               `protobuf:"bytes,50,rep,name=fence,proto3" json:"fence,omitempty"`                              // ids of volumes to open and close at once, which fences their gateways (U4)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1866,6 +1875,13 @@ func (x *HeartbeatReply) GetWhole() [][]byte {
 func (x *HeartbeatReply) GetSeek() [][]byte {
 	if x != nil {
 		return x.Seek
+	}
+	return nil
+}
+
+func (x *HeartbeatReply) GetFence() [][]byte {
+	if x != nil {
+		return x.Fence
 	}
 	return nil
 }
@@ -3219,7 +3235,7 @@ func (x *Volume) GetKeysSince() uint32 {
 type Access struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`  // the position in the log of the command that made it so
-	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`    // the volume's at that time: later ones began with it
+	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`    // owners up to this epoch may still serve a client whose right was revoked; 0: none
 	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`        // everybody may; there was a list before
 	Clients       []*AllowedClient       `protobuf:"bytes,4,rep,name=clients,proto3" json:"clients,omitempty"` // by name; nobody else may
 	unknownFields protoimpl.UnknownFields
@@ -5395,6 +5411,7 @@ type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Client        string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`  // NAME/ATTACHMENT; empty: it only tells that others may not
 	Writes        bool                   `protobuf:"varint,2,opt,name=writes,proto3" json:"writes,omitempty"` // it has begun to
+	Caller        *ServedClient          `protobuf:"bytes,3,opt,name=caller,proto3" json:"caller,omitempty"`  // how access lists identify it; missing: unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5443,6 +5460,13 @@ func (x *Attachment) GetWrites() bool {
 	return false
 }
 
+func (x *Attachment) GetCaller() *ServedClient {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
 // NoteAttachedRequest has all attachments of a volume.
 type NoteAttachedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5450,6 +5474,7 @@ type NoteAttachedRequest struct {
 	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // of such requests in this epoch: a lower one comes late, and changes nothing
 	Attached      []*Attachment          `protobuf:"bytes,4,rep,name=attached,proto3" json:"attached,omitempty"`
+	Access        *uint64                `protobuf:"varint,5,opt,name=access,proto3,oneof" json:"access,omitempty"` // Access.number that attached is based on: an outdated one is refused (U6)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5510,6 +5535,13 @@ func (x *NoteAttachedRequest) GetAttached() []*Attachment {
 		return x.Attached
 	}
 	return nil
+}
+
+func (x *NoteAttachedRequest) GetAccess() uint64 {
+	if x != nil && x.Access != nil {
+		return *x.Access
+	}
+	return 0
 }
 
 type NoteAttachedReply struct {
@@ -6515,6 +6547,7 @@ type RenewLeaseReply struct {
 	Access        *Access         `protobuf:"bytes,10,opt,name=access,proto3" json:"access,omitempty"`       // if the gateway goes by another one
 	Wanted        bool            `protobuf:"varint,11,opt,name=wanted,proto3" json:"wanted,omitempty"`      // somebody waits for the volume: a gateway that serves nobody gives it up
 	Keys          uint32          `protobuf:"varint,40,opt,name=keys,proto3" json:"keys,omitempty"`          // the revision of the volume's keys; 0: it is not encrypted
+	Roll          *Roll           `protobuf:"bytes,50,opt,name=roll,proto3" json:"roll,omitempty"`           // sent with access, from level 7 on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6631,6 +6664,13 @@ func (x *RenewLeaseReply) GetKeys() uint32 {
 		return x.Keys
 	}
 	return 0
+}
+
+func (x *RenewLeaseReply) GetRoll() *Roll {
+	if x != nil {
+		return x.Roll
+	}
+	return nil
 }
 
 // RenewLeasesRequest renews the leases of several volumes of a gateway.
@@ -9701,6 +9741,112 @@ func (x *StatusReply) GetWarnings() []*Problem {
 	return nil
 }
 
+// ActiveWriter is an epoch of a volume whose owner reaches a segment daemon.
+type ActiveWriter struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        []byte                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActiveWriter) Reset() {
+	*x = ActiveWriter{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[139]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActiveWriter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActiveWriter) ProtoMessage() {}
+
+func (x *ActiveWriter) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[139]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActiveWriter.ProtoReflect.Descriptor instead.
+func (*ActiveWriter) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{139}
+}
+
+func (x *ActiveWriter) GetVolume() []byte {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *ActiveWriter) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+// Roll lists the clients that may return to a volume after a change of its access list (U6).
+type Roll struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attached      []*Attachment          `protobuf:"bytes,1,rep,name=attached,proto3" json:"attached,omitempty"`
+	Waiting       []string               `protobuf:"bytes,2,rep,name=waiting,proto3" json:"waiting,omitempty"` // as in OpenVolumeReply
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Roll) Reset() {
+	*x = Roll{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[140]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Roll) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Roll) ProtoMessage() {}
+
+func (x *Roll) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[140]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Roll.ProtoReflect.Descriptor instead.
+func (*Roll) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{140}
+}
+
+func (x *Roll) GetAttached() []*Attachment {
+	if x != nil {
+		return x.Attached
+	}
+	return nil
+}
+
+func (x *Roll) GetWaiting() []string {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
 var File_metadata_metadatapb_api_proto protoreflect.FileDescriptor
 
 const file_metadata_metadatapb_api_proto_rawDesc = "" +
@@ -9765,7 +9911,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12\x18\n" +
 	"\adamaged\x18\x04 \x01(\x04R\adamaged\x12\x12\n" +
 	"\x04rate\x18\x05 \x01(\x04R\x04rate\x12\x17\n" +
-	"\aends_ns\x18\x06 \x01(\x03R\x06endsNs\"\xd0\x05\n" +
+	"\aends_ns\x18\x06 \x01(\x03R\x06endsNs\"\x8d\x06\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\fR\x04disk\x12\x12\n" +
@@ -9789,7 +9935,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x05keeps\x18\x13 \x01(\bR\x05keeps\x12\x14\n" +
 	"\x05whole\x18\x14 \x03(\fR\x05whole\x12)\n" +
 	"\x10certificate_days\x18\x15 \x01(\rR\x0fcertificateDays\x12\x14\n" +
-	"\x05level\x18( \x01(\rR\x05level\"k\n" +
+	"\x05level\x18( \x01(\rR\x05level\x12;\n" +
+	"\awriters\x182 \x03(\v2!.sextant.metadata.v1.ActiveWriterR\awriters\"k\n" +
 	"\tVolumeUse\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x16\n" +
 	"\x06copies\x18\x02 \x01(\rR\x06copies\x12\x14\n" +
@@ -9831,7 +9978,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06passes\x18\x06 \x01(\x04R\x06passes\x12\x19\n" +
 	"\bbegan_ns\x18\a \x01(\x03R\abeganNs\x12\x19\n" +
 	"\bended_ns\x18\b \x01(\x03R\aendedNs\x12\x17\n" +
-	"\anext_ns\x18\t \x01(\x03R\x06nextNs\"\xfd\x03\n" +
+	"\anext_ns\x18\t \x01(\x03R\x06nextNs\"\x93\x04\n" +
 	"\x0eHeartbeatReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x124\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1e.sextant.metadata.v1.NodeStateR\x05state\x123\n" +
@@ -9849,7 +9996,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x03ask\x18\f \x03(\v2\x1c.sextant.metadata.v1.NodeRefR\x03ask\x12\x12\n" +
 	"\x04keep\x18\r \x01(\fR\x04keep\x12\x14\n" +
 	"\x05whole\x18\x0e \x03(\fR\x05whole\x12\x12\n" +
-	"\x04seek\x18\x0f \x03(\fR\x04seek\";\n" +
+	"\x04seek\x18\x0f \x03(\fR\x04seek\x12\x14\n" +
+	"\x05fence\x182 \x03(\fR\x05fence\";\n" +
 	"\aReached\x12\x18\n" +
 	"\areached\x18\x01 \x03(\tR\areached\x12\x16\n" +
 	"\x06missed\x18\x02 \x03(\tR\x06missed\"\x9a\x01\n" +
@@ -10127,16 +10275,19 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\rformer_for_ns\x18\x03 \x01(\x04R\vformerForNs\x12\x18\n" +
 	"\awaiting\x18\x04 \x03(\tR\awaiting\x12;\n" +
 	"\battached\x18\x05 \x03(\v2\x1f.sextant.metadata.v1.AttachmentR\battached\x12\x16\n" +
-	"\x06locked\x18( \x01(\bR\x06locked\"<\n" +
+	"\x06locked\x18( \x01(\bR\x06locked\"w\n" +
 	"\n" +
 	"Attachment\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x16\n" +
-	"\x06writes\x18\x02 \x01(\bR\x06writes\"\x98\x01\n" +
+	"\x06writes\x18\x02 \x01(\bR\x06writes\x129\n" +
+	"\x06caller\x18\x03 \x01(\v2!.sextant.metadata.v1.ServedClientR\x06caller\"\xc0\x01\n" +
 	"\x13NoteAttachedRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12;\n" +
-	"\battached\x18\x04 \x03(\v2\x1f.sextant.metadata.v1.AttachmentR\battached\"\x13\n" +
+	"\battached\x18\x04 \x03(\v2\x1f.sextant.metadata.v1.AttachmentR\battached\x12\x1b\n" +
+	"\x06access\x18\x05 \x01(\x04H\x00R\x06access\x88\x01\x01B\t\n" +
+	"\a_access\"\x13\n" +
 	"\x11NoteAttachedReply\"[\n" +
 	"\x0fOpenDoneRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x14\n" +
@@ -10211,7 +10362,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x1e\n" +
 	"\n" +
 	"membership\x18\x02 \x01(\rR\n" +
-	"membership\"\xef\x02\n" +
+	"membership\"\x9e\x03\n" +
 	"\x0fRenewLeaseReply\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\x04R\x04size\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12=\n" +
@@ -10225,7 +10376,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06access\x18\n" +
 	" \x01(\v2\x1b.sextant.metadata.v1.AccessR\x06access\x12\x16\n" +
 	"\x06wanted\x18\v \x01(\bR\x06wanted\x12\x12\n" +
-	"\x04keys\x18( \x01(\rR\x04keys\"T\n" +
+	"\x04keys\x18( \x01(\rR\x04keys\x12-\n" +
+	"\x04roll\x182 \x01(\v2\x19.sextant.metadata.v1.RollR\x04roll\"T\n" +
 	"\x12RenewLeasesRequest\x12>\n" +
 	"\x06leases\x18\x01 \x03(\v2&.sextant.metadata.v1.RenewLeaseRequestR\x06leases\"M\n" +
 	"\x10RenewLeasesReply\x129\n" +
@@ -10444,7 +10596,13 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\bproblems\x18\x06 \x03(\v2\x1c.sextant.metadata.v1.ProblemR\bproblems\x12\x14\n" +
 	"\x05level\x18\a \x01(\rR\x05level\x128\n" +
 	"\bgateways\x18\x14 \x03(\v2\x1c.sextant.metadata.v1.GatewayR\bgateways\x128\n" +
-	"\bwarnings\x18\x15 \x03(\v2\x1c.sextant.metadata.v1.ProblemR\bwarnings*\xf4\x02\n" +
+	"\bwarnings\x18\x15 \x03(\v2\x1c.sextant.metadata.v1.ProblemR\bwarnings\"<\n" +
+	"\fActiveWriter\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"]\n" +
+	"\x04Roll\x12;\n" +
+	"\battached\x18\x01 \x03(\v2\x1f.sextant.metadata.v1.AttachmentR\battached\x12\x18\n" +
+	"\awaiting\x18\x02 \x03(\tR\awaiting*\xf4\x02\n" +
 	"\tErrorKind\x12\x16\n" +
 	"\x12ERROR_KIND_UNKNOWN\x10\x00\x12\x16\n" +
 	"\x12ERROR_KIND_INVALID\x10\x01\x12\x18\n" +
@@ -10561,7 +10719,7 @@ func file_metadata_metadatapb_api_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_metadatapb_api_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_metadata_metadatapb_api_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
+var file_metadata_metadatapb_api_proto_msgTypes = make([]protoimpl.MessageInfo, 143)
 var file_metadata_metadatapb_api_proto_goTypes = []any{
 	(ErrorKind)(0),                // 0: sextant.metadata.v1.ErrorKind
 	(NodeState)(0),                // 1: sextant.metadata.v1.NodeState
@@ -10706,8 +10864,10 @@ var file_metadata_metadatapb_api_proto_goTypes = []any{
 	(*DamageReport)(nil),          // 140: sextant.metadata.v1.DamageReport
 	(*StatusRequest)(nil),         // 141: sextant.metadata.v1.StatusRequest
 	(*StatusReply)(nil),           // 142: sextant.metadata.v1.StatusReply
-	nil,                           // 143: sextant.metadata.v1.RenewLeaseRequest.CountersEntry
-	nil,                           // 144: sextant.metadata.v1.VolumeStatus.CountersEntry
+	(*ActiveWriter)(nil),          // 143: sextant.metadata.v1.ActiveWriter
+	(*Roll)(nil),                  // 144: sextant.metadata.v1.Roll
+	nil,                           // 145: sextant.metadata.v1.RenewLeaseRequest.CountersEntry
+	nil,                           // 146: sextant.metadata.v1.VolumeStatus.CountersEntry
 }
 var file_metadata_metadatapb_api_proto_depIdxs = []int32{
 	6,   // 0: sextant.metadata.v1.ReportGatewayRequest.notices:type_name -> sextant.metadata.v1.GatewayNotice
@@ -10718,199 +10878,203 @@ var file_metadata_metadatapb_api_proto_depIdxs = []int32{
 	18,  // 5: sextant.metadata.v1.HeartbeatRequest.health:type_name -> sextant.metadata.v1.DiskHealth
 	17,  // 6: sextant.metadata.v1.HeartbeatRequest.uses:type_name -> sextant.metadata.v1.VolumeUse
 	22,  // 7: sextant.metadata.v1.HeartbeatRequest.reached:type_name -> sextant.metadata.v1.Reached
-	20,  // 8: sextant.metadata.v1.DiskHealth.scrub:type_name -> sextant.metadata.v1.Scrub
-	19,  // 9: sextant.metadata.v1.DiskHealth.pulls:type_name -> sextant.metadata.v1.Pulls
-	1,   // 10: sextant.metadata.v1.HeartbeatReply.state:type_name -> sextant.metadata.v1.NodeState
-	14,  // 11: sextant.metadata.v1.HeartbeatReply.drop:type_name -> sextant.metadata.v1.SegmentRef
-	27,  // 12: sextant.metadata.v1.HeartbeatReply.trust:type_name -> sextant.metadata.v1.TrustedSegment
-	97,  // 13: sextant.metadata.v1.HeartbeatReply.ask:type_name -> sextant.metadata.v1.NodeRef
-	39,  // 14: sextant.metadata.v1.Card.volume:type_name -> sextant.metadata.v1.Volume
-	103, // 15: sextant.metadata.v1.Card.group:type_name -> sextant.metadata.v1.PGsReply
-	26,  // 16: sextant.metadata.v1.ListCopiesRequest.copies:type_name -> sextant.metadata.v1.ListedCopy
-	14,  // 17: sextant.metadata.v1.ListedCopy.ref:type_name -> sextant.metadata.v1.SegmentRef
-	14,  // 18: sextant.metadata.v1.TrustedSegment.ref:type_name -> sextant.metadata.v1.SegmentRef
-	1,   // 19: sextant.metadata.v1.Node.state:type_name -> sextant.metadata.v1.NodeState
-	18,  // 20: sextant.metadata.v1.Node.health:type_name -> sextant.metadata.v1.DiskHealth
-	28,  // 21: sextant.metadata.v1.ListNodesReply.nodes:type_name -> sextant.metadata.v1.Node
-	1,   // 22: sextant.metadata.v1.SetNodeStateRequest.state:type_name -> sextant.metadata.v1.NodeState
-	2,   // 23: sextant.metadata.v1.Volume.open_state:type_name -> sextant.metadata.v1.OpenState
-	44,  // 24: sextant.metadata.v1.Volume.origin:type_name -> sextant.metadata.v1.Origin
-	40,  // 25: sextant.metadata.v1.Volume.access:type_name -> sextant.metadata.v1.Access
-	42,  // 26: sextant.metadata.v1.Volume.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	41,  // 27: sextant.metadata.v1.Access.clients:type_name -> sextant.metadata.v1.AllowedClient
-	43,  // 28: sextant.metadata.v1.VolumeKeys.holders:type_name -> sextant.metadata.v1.KeyHolder
-	44,  // 29: sextant.metadata.v1.CreateVolumeRequest.origin:type_name -> sextant.metadata.v1.Origin
-	40,  // 30: sextant.metadata.v1.CreateVolumeRequest.access:type_name -> sextant.metadata.v1.Access
-	42,  // 31: sextant.metadata.v1.CreateVolumeRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	39,  // 32: sextant.metadata.v1.VolumeReply.volume:type_name -> sextant.metadata.v1.Volume
-	39,  // 33: sextant.metadata.v1.ListVolumesReply.volumes:type_name -> sextant.metadata.v1.Volume
-	41,  // 34: sextant.metadata.v1.ChangeAccessRequest.allow:type_name -> sextant.metadata.v1.AllowedClient
-	42,  // 35: sextant.metadata.v1.SetVolumeKeysRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	58,  // 36: sextant.metadata.v1.ListQuotasReply.quotas:type_name -> sextant.metadata.v1.Quota
-	62,  // 37: sextant.metadata.v1.CreateSnapshotRequest.snapshot:type_name -> sextant.metadata.v1.Snapshot
-	62,  // 38: sextant.metadata.v1.TakeMomentReply.taken:type_name -> sextant.metadata.v1.Snapshot
-	62,  // 39: sextant.metadata.v1.ForgetMomentsReply.snapshots:type_name -> sextant.metadata.v1.Snapshot
-	39,  // 40: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
-	75,  // 41: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
-	75,  // 42: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
-	3,   // 43: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
-	86,  // 44: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	143, // 45: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
-	92,  // 46: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
-	91,  // 47: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
-	90,  // 48: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
-	89,  // 49: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
-	22,  // 50: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
-	88,  // 51: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
-	92,  // 52: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
-	40,  // 53: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
-	87,  // 54: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
-	96,  // 55: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
-	93,  // 56: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
-	0,   // 57: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
-	98,  // 58: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
-	99,  // 59: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
-	97,  // 60: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
-	100, // 61: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
-	111, // 62: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 63: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
-	111, // 64: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 65: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
-	122, // 66: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
-	124, // 67: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
-	129, // 68: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
-	130, // 69: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
-	39,  // 70: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
-	86,  // 71: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	144, // 72: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
-	139, // 73: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
-	138, // 74: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
-	137, // 75: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
-	15,  // 76: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
-	110, // 77: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
-	28,  // 78: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
-	134, // 79: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
-	140, // 80: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
-	133, // 81: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
-	5,   // 82: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
-	133, // 83: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
-	12,  // 84: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
-	16,  // 85: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
-	29,  // 86: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
-	31,  // 87: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
-	33,  // 88: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
-	35,  // 89: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
-	37,  // 90: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
-	24,  // 91: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
-	45,  // 92: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
-	47,  // 93: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
-	49,  // 94: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
-	50,  // 95: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
-	51,  // 96: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
-	54,  // 97: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
-	55,  // 98: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
-	56,  // 99: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
-	53,  // 100: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
-	57,  // 101: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
-	59,  // 102: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
-	60,  // 103: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
-	63,  // 104: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
-	65,  // 105: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
-	67,  // 106: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
-	69,  // 107: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
-	73,  // 108: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
-	78,  // 109: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
-	84,  // 110: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
-	80,  // 111: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
-	82,  // 112: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
-	76,  // 113: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
-	87,  // 114: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
-	94,  // 115: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
-	71,  // 116: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
-	101, // 117: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
-	102, // 118: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
-	104, // 119: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
-	105, // 120: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
-	106, // 121: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
-	107, // 122: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 123: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 124: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
-	108, // 125: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
-	141, // 126: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
-	135, // 127: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
-	131, // 128: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
-	112, // 129: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
-	114, // 130: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
-	116, // 131: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
-	118, // 132: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
-	120, // 133: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
-	123, // 134: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
-	125, // 135: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
-	127, // 136: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
-	7,   // 137: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
-	9,   // 138: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
-	4,   // 139: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
-	13,  // 140: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
-	21,  // 141: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
-	30,  // 142: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
-	32,  // 143: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
-	34,  // 144: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
-	36,  // 145: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
-	38,  // 146: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
-	25,  // 147: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
-	46,  // 148: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
-	48,  // 149: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
-	46,  // 150: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 151: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
-	52,  // 152: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
-	46,  // 153: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 154: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 155: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 156: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 157: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
-	61,  // 158: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
-	61,  // 159: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
-	64,  // 160: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
-	66,  // 161: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
-	68,  // 162: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
-	70,  // 163: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
-	74,  // 164: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
-	79,  // 165: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
-	85,  // 166: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
-	81,  // 167: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
-	83,  // 168: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
-	77,  // 169: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
-	93,  // 170: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
-	95,  // 171: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
-	72,  // 172: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
-	103, // 173: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
-	103, // 174: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
-	103, // 175: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
-	103, // 176: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 177: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 178: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
-	103, // 179: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
-	103, // 180: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
-	109, // 181: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
-	142, // 182: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
-	136, // 183: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
-	132, // 184: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
-	113, // 185: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
-	115, // 186: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
-	117, // 187: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
-	119, // 188: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
-	121, // 189: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	121, // 190: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	126, // 191: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
-	128, // 192: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
-	8,   // 193: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
-	10,  // 194: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
-	4,   // 195: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
-	140, // [140:196] is the sub-list for method output_type
-	84,  // [84:140] is the sub-list for method input_type
-	84,  // [84:84] is the sub-list for extension type_name
-	84,  // [84:84] is the sub-list for extension extendee
-	0,   // [0:84] is the sub-list for field type_name
+	143, // 8: sextant.metadata.v1.HeartbeatRequest.writers:type_name -> sextant.metadata.v1.ActiveWriter
+	20,  // 9: sextant.metadata.v1.DiskHealth.scrub:type_name -> sextant.metadata.v1.Scrub
+	19,  // 10: sextant.metadata.v1.DiskHealth.pulls:type_name -> sextant.metadata.v1.Pulls
+	1,   // 11: sextant.metadata.v1.HeartbeatReply.state:type_name -> sextant.metadata.v1.NodeState
+	14,  // 12: sextant.metadata.v1.HeartbeatReply.drop:type_name -> sextant.metadata.v1.SegmentRef
+	27,  // 13: sextant.metadata.v1.HeartbeatReply.trust:type_name -> sextant.metadata.v1.TrustedSegment
+	97,  // 14: sextant.metadata.v1.HeartbeatReply.ask:type_name -> sextant.metadata.v1.NodeRef
+	39,  // 15: sextant.metadata.v1.Card.volume:type_name -> sextant.metadata.v1.Volume
+	103, // 16: sextant.metadata.v1.Card.group:type_name -> sextant.metadata.v1.PGsReply
+	26,  // 17: sextant.metadata.v1.ListCopiesRequest.copies:type_name -> sextant.metadata.v1.ListedCopy
+	14,  // 18: sextant.metadata.v1.ListedCopy.ref:type_name -> sextant.metadata.v1.SegmentRef
+	14,  // 19: sextant.metadata.v1.TrustedSegment.ref:type_name -> sextant.metadata.v1.SegmentRef
+	1,   // 20: sextant.metadata.v1.Node.state:type_name -> sextant.metadata.v1.NodeState
+	18,  // 21: sextant.metadata.v1.Node.health:type_name -> sextant.metadata.v1.DiskHealth
+	28,  // 22: sextant.metadata.v1.ListNodesReply.nodes:type_name -> sextant.metadata.v1.Node
+	1,   // 23: sextant.metadata.v1.SetNodeStateRequest.state:type_name -> sextant.metadata.v1.NodeState
+	2,   // 24: sextant.metadata.v1.Volume.open_state:type_name -> sextant.metadata.v1.OpenState
+	44,  // 25: sextant.metadata.v1.Volume.origin:type_name -> sextant.metadata.v1.Origin
+	40,  // 26: sextant.metadata.v1.Volume.access:type_name -> sextant.metadata.v1.Access
+	42,  // 27: sextant.metadata.v1.Volume.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	41,  // 28: sextant.metadata.v1.Access.clients:type_name -> sextant.metadata.v1.AllowedClient
+	43,  // 29: sextant.metadata.v1.VolumeKeys.holders:type_name -> sextant.metadata.v1.KeyHolder
+	44,  // 30: sextant.metadata.v1.CreateVolumeRequest.origin:type_name -> sextant.metadata.v1.Origin
+	40,  // 31: sextant.metadata.v1.CreateVolumeRequest.access:type_name -> sextant.metadata.v1.Access
+	42,  // 32: sextant.metadata.v1.CreateVolumeRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	39,  // 33: sextant.metadata.v1.VolumeReply.volume:type_name -> sextant.metadata.v1.Volume
+	39,  // 34: sextant.metadata.v1.ListVolumesReply.volumes:type_name -> sextant.metadata.v1.Volume
+	41,  // 35: sextant.metadata.v1.ChangeAccessRequest.allow:type_name -> sextant.metadata.v1.AllowedClient
+	42,  // 36: sextant.metadata.v1.SetVolumeKeysRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	58,  // 37: sextant.metadata.v1.ListQuotasReply.quotas:type_name -> sextant.metadata.v1.Quota
+	62,  // 38: sextant.metadata.v1.CreateSnapshotRequest.snapshot:type_name -> sextant.metadata.v1.Snapshot
+	62,  // 39: sextant.metadata.v1.TakeMomentReply.taken:type_name -> sextant.metadata.v1.Snapshot
+	62,  // 40: sextant.metadata.v1.ForgetMomentsReply.snapshots:type_name -> sextant.metadata.v1.Snapshot
+	39,  // 41: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
+	75,  // 42: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
+	88,  // 43: sextant.metadata.v1.Attachment.caller:type_name -> sextant.metadata.v1.ServedClient
+	75,  // 44: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
+	3,   // 45: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
+	86,  // 46: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	145, // 47: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
+	92,  // 48: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
+	91,  // 49: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
+	90,  // 50: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
+	89,  // 51: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
+	22,  // 52: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
+	88,  // 53: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
+	92,  // 54: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
+	40,  // 55: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
+	144, // 56: sextant.metadata.v1.RenewLeaseReply.roll:type_name -> sextant.metadata.v1.Roll
+	87,  // 57: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
+	96,  // 58: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
+	93,  // 59: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
+	0,   // 60: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
+	98,  // 61: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
+	99,  // 62: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
+	97,  // 63: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
+	100, // 64: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
+	111, // 65: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 66: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
+	111, // 67: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 68: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
+	122, // 69: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
+	124, // 70: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
+	129, // 71: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
+	130, // 72: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
+	39,  // 73: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
+	86,  // 74: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	146, // 75: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
+	139, // 76: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
+	138, // 77: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
+	137, // 78: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
+	15,  // 79: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
+	110, // 80: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
+	28,  // 81: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
+	134, // 82: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
+	140, // 83: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
+	133, // 84: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
+	5,   // 85: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
+	133, // 86: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
+	75,  // 87: sextant.metadata.v1.Roll.attached:type_name -> sextant.metadata.v1.Attachment
+	12,  // 88: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
+	16,  // 89: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
+	29,  // 90: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
+	31,  // 91: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
+	33,  // 92: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
+	35,  // 93: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
+	37,  // 94: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
+	24,  // 95: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
+	45,  // 96: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
+	47,  // 97: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
+	49,  // 98: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
+	50,  // 99: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
+	51,  // 100: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
+	54,  // 101: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
+	55,  // 102: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
+	56,  // 103: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
+	53,  // 104: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
+	57,  // 105: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
+	59,  // 106: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
+	60,  // 107: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
+	63,  // 108: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
+	65,  // 109: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
+	67,  // 110: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
+	69,  // 111: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
+	73,  // 112: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
+	78,  // 113: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
+	84,  // 114: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
+	80,  // 115: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
+	82,  // 116: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
+	76,  // 117: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
+	87,  // 118: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
+	94,  // 119: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
+	71,  // 120: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
+	101, // 121: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
+	102, // 122: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
+	104, // 123: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
+	105, // 124: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
+	106, // 125: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
+	107, // 126: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 127: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 128: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
+	108, // 129: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
+	141, // 130: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
+	135, // 131: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
+	131, // 132: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
+	112, // 133: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
+	114, // 134: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
+	116, // 135: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
+	118, // 136: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
+	120, // 137: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
+	123, // 138: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
+	125, // 139: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
+	127, // 140: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
+	7,   // 141: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
+	9,   // 142: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
+	4,   // 143: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
+	13,  // 144: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
+	21,  // 145: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
+	30,  // 146: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
+	32,  // 147: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
+	34,  // 148: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
+	36,  // 149: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
+	38,  // 150: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
+	25,  // 151: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
+	46,  // 152: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
+	48,  // 153: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
+	46,  // 154: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 155: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
+	52,  // 156: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
+	46,  // 157: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 158: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 159: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 160: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 161: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
+	61,  // 162: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
+	61,  // 163: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
+	64,  // 164: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
+	66,  // 165: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
+	68,  // 166: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
+	70,  // 167: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
+	74,  // 168: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
+	79,  // 169: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
+	85,  // 170: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
+	81,  // 171: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
+	83,  // 172: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
+	77,  // 173: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
+	93,  // 174: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
+	95,  // 175: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
+	72,  // 176: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
+	103, // 177: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
+	103, // 178: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
+	103, // 179: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
+	103, // 180: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 181: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 182: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
+	103, // 183: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
+	103, // 184: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
+	109, // 185: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
+	142, // 186: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
+	136, // 187: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
+	132, // 188: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
+	113, // 189: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
+	115, // 190: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
+	117, // 191: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
+	119, // 192: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
+	121, // 193: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	121, // 194: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	126, // 195: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
+	128, // 196: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
+	8,   // 197: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
+	10,  // 198: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
+	4,   // 199: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
+	144, // [144:200] is the sub-list for method output_type
+	88,  // [88:144] is the sub-list for method input_type
+	88,  // [88:88] is the sub-list for extension type_name
+	88,  // [88:88] is the sub-list for extension extendee
+	0,   // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_metadata_metadatapb_api_proto_init() }
@@ -10921,6 +11085,7 @@ func file_metadata_metadatapb_api_proto_init() {
 	file_metadata_metadatapb_api_proto_msgTypes[35].OneofWrappers = []any{}
 	file_metadata_metadatapb_api_proto_msgTypes[51].OneofWrappers = []any{}
 	file_metadata_metadatapb_api_proto_msgTypes[55].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[72].OneofWrappers = []any{}
 	file_metadata_metadatapb_api_proto_msgTypes[83].OneofWrappers = []any{}
 	file_metadata_metadatapb_api_proto_msgTypes[130].OneofWrappers = []any{}
 	type x struct{}
@@ -10929,7 +11094,7 @@ func file_metadata_metadatapb_api_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_metadatapb_api_proto_rawDesc), len(file_metadata_metadatapb_api_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   141,
+			NumMessages:   143,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

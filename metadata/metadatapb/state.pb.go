@@ -89,6 +89,7 @@ type Command struct {
 	//	*Command_SetVolumeKeys
 	//	*Command_NoteRewritten
 	//	*Command_SetGateways
+	//	*Command_ConfirmAccess
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -532,6 +533,15 @@ func (x *Command) GetSetGateways() *SetGateways {
 	return nil
 }
 
+func (x *Command) GetConfirmAccess() *ConfirmAccess {
+	if x != nil {
+		if x, ok := x.Body.(*Command_ConfirmAccess); ok {
+			return x.ConfirmAccess
+		}
+	}
+	return nil
+}
+
 type isCommand_Body interface {
 	isCommand_Body()
 }
@@ -708,6 +718,10 @@ type Command_SetGateways struct {
 	SetGateways *SetGateways `protobuf:"bytes,70,opt,name=set_gateways,json=setGateways,proto3,oneof"`
 }
 
+type Command_ConfirmAccess struct {
+	ConfirmAccess *ConfirmAccess `protobuf:"bytes,75,opt,name=confirm_access,json=confirmAccess,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Body() {}
 
 func (*Command_UpsertMember) isCommand_Body() {}
@@ -793,6 +807,8 @@ func (*Command_SetVolumeKeys) isCommand_Body() {}
 func (*Command_NoteRewritten) isCommand_Body() {}
 
 func (*Command_SetGateways) isCommand_Body() {}
+
+func (*Command_ConfirmAccess) isCommand_Body() {}
 
 // SetGateways replaces the list of gateways, or keeps it in a snapshot (L7).
 type SetGateways struct {
@@ -4936,11 +4952,64 @@ func (x *SnapshotEnd) GetRecords() uint64 {
 	return 0
 }
 
+// ConfirmAccess records that all revocations up to a list are in force (U3).
+type ConfirmAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // Access.number; with any other the command changes nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmAccess) Reset() {
+	*x = ConfirmAccess{}
+	mi := &file_metadata_metadatapb_state_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmAccess) ProtoMessage() {}
+
+func (x *ConfirmAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_state_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmAccess.ProtoReflect.Descriptor instead.
+func (*ConfirmAccess) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_state_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *ConfirmAccess) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *ConfirmAccess) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 var File_metadata_metadatapb_state_proto protoreflect.FileDescriptor
 
 const file_metadata_metadatapb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1fmetadata/metadatapb/state.proto\x12\x13sextant.metadata.v1\x1a\x1dmetadata/metadatapb/api.proto\"\xa3\x18\n" +
+	"\x1fmetadata/metadatapb/state.proto\x12\x13sextant.metadata.v1\x1a\x1dmetadata/metadatapb/api.proto\"\xf0\x18\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x120\n" +
 	"\x05event\x18d \x01(\v2\x1a.sextant.metadata.v1.EventR\x05event\x12E\n" +
@@ -4992,7 +5061,8 @@ const file_metadata_metadatapb_state_proto_rawDesc = "" +
 	"\trebalance\x18- \x01(\v2\x1e.sextant.metadata.v1.RebalanceH\x00R\trebalance\x12L\n" +
 	"\x0fset_volume_keys\x18< \x01(\v2\".sextant.metadata.v1.SetVolumeKeysH\x00R\rsetVolumeKeys\x12K\n" +
 	"\x0enote_rewritten\x18= \x01(\v2\".sextant.metadata.v1.NoteRewrittenH\x00R\rnoteRewritten\x12E\n" +
-	"\fset_gateways\x18F \x01(\v2 .sextant.metadata.v1.SetGatewaysH\x00R\vsetGatewaysB\x06\n" +
+	"\fset_gateways\x18F \x01(\v2 .sextant.metadata.v1.SetGatewaysH\x00R\vsetGateways\x12K\n" +
+	"\x0econfirm_access\x18K \x01(\v2\".sextant.metadata.v1.ConfirmAccessH\x00R\rconfirmAccessB\x06\n" +
 	"\x04body\"G\n" +
 	"\vSetGateways\x128\n" +
 	"\bgateways\x18\x01 \x03(\v2\x1c.sextant.metadata.v1.GatewayR\bgateways\"\x80\x01\n" +
@@ -5330,7 +5400,10 @@ const file_metadata_metadatapb_state_proto_rawDesc = "" +
 	"\x03own\x18\f \x01(\bR\x03own\x12\x14\n" +
 	"\x05moves\x18\r \x01(\bR\x05moves\"'\n" +
 	"\vSnapshotEnd\x12\x18\n" +
-	"\arecords\x18\x01 \x01(\x04R\arecordsB4Z2github.com/sextantdisk/sextant/metadata/metadatapbb\x06proto3"
+	"\arecords\x18\x01 \x01(\x04R\arecords\"7\n" +
+	"\rConfirmAccess\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06numberB4Z2github.com/sextantdisk/sextant/metadata/metadatapbb\x06proto3"
 
 var (
 	file_metadata_metadatapb_state_proto_rawDescOnce sync.Once
@@ -5344,7 +5417,7 @@ func file_metadata_metadatapb_state_proto_rawDescGZIP() []byte {
 	return file_metadata_metadatapb_state_proto_rawDescData
 }
 
-var file_metadata_metadatapb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_metadata_metadatapb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_metadata_metadatapb_state_proto_goTypes = []any{
 	(*Command)(nil),             // 0: sextant.metadata.v1.Command
 	(*SetGateways)(nil),         // 1: sextant.metadata.v1.SetGateways
@@ -5404,22 +5477,23 @@ var file_metadata_metadatapb_state_proto_goTypes = []any{
 	(*PGRecords)(nil),           // 55: sextant.metadata.v1.PGRecords
 	(*PGRecord)(nil),            // 56: sextant.metadata.v1.PGRecord
 	(*SnapshotEnd)(nil),         // 57: sextant.metadata.v1.SnapshotEnd
-	(*Event)(nil),               // 58: sextant.metadata.v1.Event
-	(*NoteAttachedRequest)(nil), // 59: sextant.metadata.v1.NoteAttachedRequest
-	(*Gateway)(nil),             // 60: sextant.metadata.v1.Gateway
-	(NodeState)(0),              // 61: sextant.metadata.v1.NodeState
-	(*Origin)(nil),              // 62: sextant.metadata.v1.Origin
-	(*Access)(nil),              // 63: sextant.metadata.v1.Access
-	(*VolumeKeys)(nil),          // 64: sextant.metadata.v1.VolumeKeys
-	(*Snapshot)(nil),            // 65: sextant.metadata.v1.Snapshot
-	(*AllowedClient)(nil),       // 66: sextant.metadata.v1.AllowedClient
-	(*SegmentRef)(nil),          // 67: sextant.metadata.v1.SegmentRef
-	(OpenState)(0),              // 68: sextant.metadata.v1.OpenState
-	(*Attachment)(nil),          // 69: sextant.metadata.v1.Attachment
-	(*QuorumSet)(nil),           // 70: sextant.metadata.v1.QuorumSet
+	(*ConfirmAccess)(nil),       // 58: sextant.metadata.v1.ConfirmAccess
+	(*Event)(nil),               // 59: sextant.metadata.v1.Event
+	(*NoteAttachedRequest)(nil), // 60: sextant.metadata.v1.NoteAttachedRequest
+	(*Gateway)(nil),             // 61: sextant.metadata.v1.Gateway
+	(NodeState)(0),              // 62: sextant.metadata.v1.NodeState
+	(*Origin)(nil),              // 63: sextant.metadata.v1.Origin
+	(*Access)(nil),              // 64: sextant.metadata.v1.Access
+	(*VolumeKeys)(nil),          // 65: sextant.metadata.v1.VolumeKeys
+	(*Snapshot)(nil),            // 66: sextant.metadata.v1.Snapshot
+	(*AllowedClient)(nil),       // 67: sextant.metadata.v1.AllowedClient
+	(*SegmentRef)(nil),          // 68: sextant.metadata.v1.SegmentRef
+	(OpenState)(0),              // 69: sextant.metadata.v1.OpenState
+	(*Attachment)(nil),          // 70: sextant.metadata.v1.Attachment
+	(*QuorumSet)(nil),           // 71: sextant.metadata.v1.QuorumSet
 }
 var file_metadata_metadatapb_state_proto_depIdxs = []int32{
-	58, // 0: sextant.metadata.v1.Command.event:type_name -> sextant.metadata.v1.Event
+	59, // 0: sextant.metadata.v1.Command.event:type_name -> sextant.metadata.v1.Event
 	12, // 1: sextant.metadata.v1.Command.init_cluster:type_name -> sextant.metadata.v1.InitCluster
 	14, // 2: sextant.metadata.v1.Command.upsert_member:type_name -> sextant.metadata.v1.UpsertMember
 	15, // 3: sextant.metadata.v1.Command.delete_member:type_name -> sextant.metadata.v1.DeleteMember
@@ -5457,61 +5531,62 @@ var file_metadata_metadatapb_state_proto_depIdxs = []int32{
 	33, // 35: sextant.metadata.v1.Command.set_quota:type_name -> sextant.metadata.v1.SetQuota
 	5,  // 36: sextant.metadata.v1.Command.give_up_nodes:type_name -> sextant.metadata.v1.GiveUpNodes
 	7,  // 37: sextant.metadata.v1.Command.pause:type_name -> sextant.metadata.v1.Pause
-	59, // 38: sextant.metadata.v1.Command.note_attached:type_name -> sextant.metadata.v1.NoteAttachedRequest
+	60, // 38: sextant.metadata.v1.Command.note_attached:type_name -> sextant.metadata.v1.NoteAttachedRequest
 	30, // 39: sextant.metadata.v1.Command.change_access:type_name -> sextant.metadata.v1.ChangeAccess
 	6,  // 40: sextant.metadata.v1.Command.rebalance:type_name -> sextant.metadata.v1.Rebalance
 	21, // 41: sextant.metadata.v1.Command.set_volume_keys:type_name -> sextant.metadata.v1.SetVolumeKeys
 	22, // 42: sextant.metadata.v1.Command.note_rewritten:type_name -> sextant.metadata.v1.NoteRewritten
 	1,  // 43: sextant.metadata.v1.Command.set_gateways:type_name -> sextant.metadata.v1.SetGateways
-	60, // 44: sextant.metadata.v1.SetGateways.gateways:type_name -> sextant.metadata.v1.Gateway
-	3,  // 45: sextant.metadata.v1.SetSettings.settings:type_name -> sextant.metadata.v1.SettingValue
-	58, // 46: sextant.metadata.v1.SetSettings.events:type_name -> sextant.metadata.v1.Event
-	58, // 47: sextant.metadata.v1.NoteEvents.events:type_name -> sextant.metadata.v1.Event
-	18, // 48: sextant.metadata.v1.NoteLengths.nodes:type_name -> sextant.metadata.v1.NodeLength
-	61, // 49: sextant.metadata.v1.SetNodeState.state:type_name -> sextant.metadata.v1.NodeState
-	62, // 50: sextant.metadata.v1.CreateVolume.origin:type_name -> sextant.metadata.v1.Origin
-	63, // 51: sextant.metadata.v1.CreateVolume.access:type_name -> sextant.metadata.v1.Access
-	64, // 52: sextant.metadata.v1.CreateVolume.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	64, // 53: sextant.metadata.v1.SetVolumeKeys.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	65, // 54: sextant.metadata.v1.NoteSnapshot.snapshot:type_name -> sextant.metadata.v1.Snapshot
-	66, // 55: sextant.metadata.v1.ChangeAccess.allow:type_name -> sextant.metadata.v1.AllowedClient
-	38, // 56: sextant.metadata.v1.PlacePG.segments:type_name -> sextant.metadata.v1.PlacedSegment
-	67, // 57: sextant.metadata.v1.ForgetSegments.segments:type_name -> sextant.metadata.v1.SegmentRef
-	40, // 58: sextant.metadata.v1.BeginReplace.group:type_name -> sextant.metadata.v1.GroupChange
-	38, // 59: sextant.metadata.v1.BeginReplace.joining:type_name -> sextant.metadata.v1.PlacedSegment
-	40, // 60: sextant.metadata.v1.MarkHydrated.group:type_name -> sextant.metadata.v1.GroupChange
-	40, // 61: sextant.metadata.v1.FinishChange.group:type_name -> sextant.metadata.v1.GroupChange
-	40, // 62: sextant.metadata.v1.CancelChange.group:type_name -> sextant.metadata.v1.GroupChange
-	40, // 63: sextant.metadata.v1.BeginReduce.group:type_name -> sextant.metadata.v1.GroupChange
-	40, // 64: sextant.metadata.v1.BeginRestore.group:type_name -> sextant.metadata.v1.GroupChange
-	48, // 65: sextant.metadata.v1.SnapshotRecord.header:type_name -> sextant.metadata.v1.SnapshotHeader
-	49, // 66: sextant.metadata.v1.SnapshotRecord.member:type_name -> sextant.metadata.v1.MemberRecord
-	50, // 67: sextant.metadata.v1.SnapshotRecord.node:type_name -> sextant.metadata.v1.NodeRecord
-	51, // 68: sextant.metadata.v1.SnapshotRecord.volume:type_name -> sextant.metadata.v1.VolumeRecord
-	55, // 69: sextant.metadata.v1.SnapshotRecord.pgs:type_name -> sextant.metadata.v1.PGRecords
-	57, // 70: sextant.metadata.v1.SnapshotRecord.end:type_name -> sextant.metadata.v1.SnapshotEnd
-	54, // 71: sextant.metadata.v1.SnapshotRecord.departed:type_name -> sextant.metadata.v1.DepartedRecords
-	9,  // 72: sextant.metadata.v1.SnapshotRecord.events:type_name -> sextant.metadata.v1.NoteEvents
-	2,  // 73: sextant.metadata.v1.SnapshotRecord.settings:type_name -> sextant.metadata.v1.SetSettings
-	33, // 74: sextant.metadata.v1.SnapshotRecord.quota:type_name -> sextant.metadata.v1.SetQuota
-	1,  // 75: sextant.metadata.v1.SnapshotRecord.gateways:type_name -> sextant.metadata.v1.SetGateways
-	61, // 76: sextant.metadata.v1.NodeRecord.state:type_name -> sextant.metadata.v1.NodeState
-	68, // 77: sextant.metadata.v1.VolumeRecord.open_state:type_name -> sextant.metadata.v1.OpenState
-	53, // 78: sextant.metadata.v1.VolumeRecord.departed:type_name -> sextant.metadata.v1.Departed
-	65, // 79: sextant.metadata.v1.VolumeRecord.snapshots:type_name -> sextant.metadata.v1.Snapshot
-	62, // 80: sextant.metadata.v1.VolumeRecord.origin:type_name -> sextant.metadata.v1.Origin
-	69, // 81: sextant.metadata.v1.VolumeRecord.attached:type_name -> sextant.metadata.v1.Attachment
-	63, // 82: sextant.metadata.v1.VolumeRecord.access:type_name -> sextant.metadata.v1.Access
-	64, // 83: sextant.metadata.v1.VolumeRecord.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	52, // 84: sextant.metadata.v1.VolumeRecord.since:type_name -> sextant.metadata.v1.KeySince
-	53, // 85: sextant.metadata.v1.DepartedRecords.departed:type_name -> sextant.metadata.v1.Departed
-	56, // 86: sextant.metadata.v1.PGRecords.pgs:type_name -> sextant.metadata.v1.PGRecord
-	70, // 87: sextant.metadata.v1.PGRecord.sets:type_name -> sextant.metadata.v1.QuorumSet
-	88, // [88:88] is the sub-list for method output_type
-	88, // [88:88] is the sub-list for method input_type
-	88, // [88:88] is the sub-list for extension type_name
-	88, // [88:88] is the sub-list for extension extendee
-	0,  // [0:88] is the sub-list for field type_name
+	58, // 44: sextant.metadata.v1.Command.confirm_access:type_name -> sextant.metadata.v1.ConfirmAccess
+	61, // 45: sextant.metadata.v1.SetGateways.gateways:type_name -> sextant.metadata.v1.Gateway
+	3,  // 46: sextant.metadata.v1.SetSettings.settings:type_name -> sextant.metadata.v1.SettingValue
+	59, // 47: sextant.metadata.v1.SetSettings.events:type_name -> sextant.metadata.v1.Event
+	59, // 48: sextant.metadata.v1.NoteEvents.events:type_name -> sextant.metadata.v1.Event
+	18, // 49: sextant.metadata.v1.NoteLengths.nodes:type_name -> sextant.metadata.v1.NodeLength
+	62, // 50: sextant.metadata.v1.SetNodeState.state:type_name -> sextant.metadata.v1.NodeState
+	63, // 51: sextant.metadata.v1.CreateVolume.origin:type_name -> sextant.metadata.v1.Origin
+	64, // 52: sextant.metadata.v1.CreateVolume.access:type_name -> sextant.metadata.v1.Access
+	65, // 53: sextant.metadata.v1.CreateVolume.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	65, // 54: sextant.metadata.v1.SetVolumeKeys.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	66, // 55: sextant.metadata.v1.NoteSnapshot.snapshot:type_name -> sextant.metadata.v1.Snapshot
+	67, // 56: sextant.metadata.v1.ChangeAccess.allow:type_name -> sextant.metadata.v1.AllowedClient
+	38, // 57: sextant.metadata.v1.PlacePG.segments:type_name -> sextant.metadata.v1.PlacedSegment
+	68, // 58: sextant.metadata.v1.ForgetSegments.segments:type_name -> sextant.metadata.v1.SegmentRef
+	40, // 59: sextant.metadata.v1.BeginReplace.group:type_name -> sextant.metadata.v1.GroupChange
+	38, // 60: sextant.metadata.v1.BeginReplace.joining:type_name -> sextant.metadata.v1.PlacedSegment
+	40, // 61: sextant.metadata.v1.MarkHydrated.group:type_name -> sextant.metadata.v1.GroupChange
+	40, // 62: sextant.metadata.v1.FinishChange.group:type_name -> sextant.metadata.v1.GroupChange
+	40, // 63: sextant.metadata.v1.CancelChange.group:type_name -> sextant.metadata.v1.GroupChange
+	40, // 64: sextant.metadata.v1.BeginReduce.group:type_name -> sextant.metadata.v1.GroupChange
+	40, // 65: sextant.metadata.v1.BeginRestore.group:type_name -> sextant.metadata.v1.GroupChange
+	48, // 66: sextant.metadata.v1.SnapshotRecord.header:type_name -> sextant.metadata.v1.SnapshotHeader
+	49, // 67: sextant.metadata.v1.SnapshotRecord.member:type_name -> sextant.metadata.v1.MemberRecord
+	50, // 68: sextant.metadata.v1.SnapshotRecord.node:type_name -> sextant.metadata.v1.NodeRecord
+	51, // 69: sextant.metadata.v1.SnapshotRecord.volume:type_name -> sextant.metadata.v1.VolumeRecord
+	55, // 70: sextant.metadata.v1.SnapshotRecord.pgs:type_name -> sextant.metadata.v1.PGRecords
+	57, // 71: sextant.metadata.v1.SnapshotRecord.end:type_name -> sextant.metadata.v1.SnapshotEnd
+	54, // 72: sextant.metadata.v1.SnapshotRecord.departed:type_name -> sextant.metadata.v1.DepartedRecords
+	9,  // 73: sextant.metadata.v1.SnapshotRecord.events:type_name -> sextant.metadata.v1.NoteEvents
+	2,  // 74: sextant.metadata.v1.SnapshotRecord.settings:type_name -> sextant.metadata.v1.SetSettings
+	33, // 75: sextant.metadata.v1.SnapshotRecord.quota:type_name -> sextant.metadata.v1.SetQuota
+	1,  // 76: sextant.metadata.v1.SnapshotRecord.gateways:type_name -> sextant.metadata.v1.SetGateways
+	62, // 77: sextant.metadata.v1.NodeRecord.state:type_name -> sextant.metadata.v1.NodeState
+	69, // 78: sextant.metadata.v1.VolumeRecord.open_state:type_name -> sextant.metadata.v1.OpenState
+	53, // 79: sextant.metadata.v1.VolumeRecord.departed:type_name -> sextant.metadata.v1.Departed
+	66, // 80: sextant.metadata.v1.VolumeRecord.snapshots:type_name -> sextant.metadata.v1.Snapshot
+	63, // 81: sextant.metadata.v1.VolumeRecord.origin:type_name -> sextant.metadata.v1.Origin
+	70, // 82: sextant.metadata.v1.VolumeRecord.attached:type_name -> sextant.metadata.v1.Attachment
+	64, // 83: sextant.metadata.v1.VolumeRecord.access:type_name -> sextant.metadata.v1.Access
+	65, // 84: sextant.metadata.v1.VolumeRecord.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	52, // 85: sextant.metadata.v1.VolumeRecord.since:type_name -> sextant.metadata.v1.KeySince
+	53, // 86: sextant.metadata.v1.DepartedRecords.departed:type_name -> sextant.metadata.v1.Departed
+	56, // 87: sextant.metadata.v1.PGRecords.pgs:type_name -> sextant.metadata.v1.PGRecord
+	71, // 88: sextant.metadata.v1.PGRecord.sets:type_name -> sextant.metadata.v1.QuorumSet
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_metadata_metadatapb_state_proto_init() }
@@ -5564,6 +5639,7 @@ func file_metadata_metadatapb_state_proto_init() {
 		(*Command_SetVolumeKeys)(nil),
 		(*Command_NoteRewritten)(nil),
 		(*Command_SetGateways)(nil),
+		(*Command_ConfirmAccess)(nil),
 	}
 	file_metadata_metadatapb_state_proto_msgTypes[29].OneofWrappers = []any{}
 	file_metadata_metadatapb_state_proto_msgTypes[33].OneofWrappers = []any{}
@@ -5586,7 +5662,7 @@ func file_metadata_metadatapb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_metadatapb_state_proto_rawDesc), len(file_metadata_metadatapb_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   58,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
