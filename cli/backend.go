@@ -41,7 +41,7 @@ func (b *backend) List(ctx context.Context, who nbd.Caller) ([]nbd.Export, error
 	}
 	var out []nbd.Export
 	for _, v := range vols {
-		if !v.Deleting && v.Access.Of(callerOf(who, "")) != metadata.NoRight {
+		if !v.Deleting && metadata.Decide(callerOf(who, ""), v.Access) != metadata.NoRight {
 			out = append(out, export(v, v.Geometry.Size))
 		}
 	}
@@ -82,7 +82,7 @@ func (b *backend) Describe(ctx context.Context, who nbd.Caller, name string) (nb
 		return nbd.Export{}, err
 	}
 	e := seenBy(asked, export(v, v.Geometry.Size), v.ID)
-	e.ReadOnly = v.Access.Of(callerOf(who, asked.Client)) == metadata.MayRead
+	e.ReadOnly = metadata.Decide(callerOf(who, asked.Client), v.Access) == metadata.MayRead
 	for _, open := range b.manager.Volumes() {
 		if open.Info().ID == v.ID {
 			e = beside(asked, e, open)
@@ -101,7 +101,7 @@ func (b *backend) abandoned() {
 
 // callerOf is a client as the list of a volume may have it (C9); name is what it calls itself, or empty.
 func callerOf(who nbd.Caller, name string) metadata.Caller {
-	return metadata.Caller{Certificate: who.Certificate, Name: name, Local: who.Local}
+	return metadata.Caller{Certificate: who.Certificate, Name: name, Local: who.Local, Role: who.Role}
 }
 
 // find asks the metadata service which volume has a name now. Who may not use it hears what he would hear if there
@@ -126,7 +126,7 @@ func (b *backend) find(ctx context.Context, who nbd.Caller, name string) (metada
 	case errors.Is(err, block.NotFound):
 		err = b.missing(ctx, who, client, name)
 	case err != nil:
-	case v.Access.Of(client) == metadata.NoRight:
+	case metadata.Decide(client, v.Access) == metadata.NoRight:
 		b.explain(who, client, v)
 		err = b.missing(ctx, who, client, name)
 	case v.Deleting:
@@ -167,7 +167,7 @@ func (b *backend) Open(ctx context.Context, who nbd.Caller, name string) (nbd.De
 		if err != nil {
 			return nil, nbd.Export{}, err
 		}
-		client := volume.Client{Name: asked.Client, Attachment: asked.Attachment, Patience: asked.Patience, Certificate: who.Certificate, Local: who.Local, Address: who.Address}
+		client := volume.Client{Name: asked.Client, Attachment: asked.Attachment, Patience: asked.Patience, Certificate: who.Certificate, Role: who.Role, Local: who.Local, Address: who.Address}
 		if client.New = asked.Attachment == greet.NewAttachment; client.New {
 			client.Attachment = ""
 		}

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/trust"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
@@ -26,7 +27,7 @@ type AccessNumber uint64
 
 // Allowed is a client on a volume's list.
 type Allowed struct {
-	Client   string // see Caller
+	Client   string // a bare name, ROLE/ID or LocalClients; see Decide
 	ReadOnly bool
 }
 
@@ -44,6 +45,8 @@ type Caller struct {
 	Certificate string // whom it names; empty: the client has shown none
 	Name        string // what the client calls itself: anybody can say that
 	Local       bool   // it uses a Unix socket
+	// Role is the role in a certificate of the cluster's CA. It is empty for other certificates.
+	Role trust.Role
 }
 
 // String is how people call the client; empty if nothing is known of it.
@@ -75,22 +78,8 @@ const (
 	MayWrite
 )
 
-// Of is what a client may do. A certificate says more than what a client calls itself, so nobody who has one
-// goes by another name.
-func (a *Access) Of(c Caller) Right {
-	if a == nil || a.All {
-		return MayWrite
-	}
-	if name := cmp.Or(c.Certificate, c.Name); name != LocalClients { // that one is not for everybody to say
-		if r := a.named(name); r != NoRight {
-			return r
-		}
-	}
-	if c.Local && c.Certificate == "" {
-		return a.named(LocalClients)
-	}
-	return NoRight
-}
+// Of returns Decide(c, a).
+func (a *Access) Of(c Caller) Right { return Decide(c, a) }
 
 func (a *Access) named(client string) Right {
 	for _, x := range a.Clients {
@@ -136,14 +125,17 @@ func (a *Access) With(c AccessChange) ([]Allowed, error) {
 	if a.Listed() {
 		list = slices.Clone(a.Clients)
 	}
-	out := c.Disallow
+	out := make(map[string]bool)
+	for _, name := range c.Disallow {
+		out[name] = true
+	}
 	for _, x := range c.Allow {
 		if err := checkClient(x.Client); err != nil {
 			return nil, err
 		}
-		out = append(slices.Clip(out), x.Client)
+		out[x.Client] = true
 	}
-	list = slices.DeleteFunc(list, func(x Allowed) bool { return slices.Contains(out, x.Client) })
+	list = slices.DeleteFunc(list, func(x Allowed) bool { return out[x.Client] })
 	list = append(list, c.Allow...)
 	slices.SortStableFunc(list, func(x, y Allowed) int { return strings.Compare(x.Client, y.Client) })
 	list = slices.CompactFunc(list, func(x, y Allowed) bool { return x.Client == y.Client })

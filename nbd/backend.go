@@ -6,6 +6,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
+	"github.com/sextantdisk/sextant/internal/trust"
 )
 
 // Export is what a client may learn of an export without opening it.
@@ -29,6 +30,8 @@ type Caller struct {
 	Address     string // for people
 	Certificate string // whom the client's certificate names; empty: it has shown none
 	Local       bool   // it uses a Unix socket
+	// Role is the role in a certificate of the cluster's CA. It is empty for other certificates.
+	Role trust.Role
 }
 
 // Backend is where exports come from. The server calls List and Describe for

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/boxcar"
+	"github.com/sextantdisk/sextant/internal/trust"
 )
 
 // Why a connection ends, beside errors of its socket.
@@ -32,7 +33,8 @@ type conn struct {
 	key      clientKey // the same
 	// attachment is guarded by Server.mu, too.
 	attachment string
-	certified  string // whom the client's certificate names; set before it opens an export
+	certified  string     // whom the client's certificate names; set before it opens an export
+	role       trust.Role // in that certificate, if the cluster's CA issued it
 
 	inlet inlet
 
@@ -97,7 +99,7 @@ func (c *conn) local() bool { return c.nc.LocalAddr().Network() == "unix" }
 
 // caller is the client as backends know it, during the handshake.
 func (c *conn) caller() Caller {
-	return Caller{Address: c.client(), Certificate: c.certified, Local: c.local()}
+	return Caller{Address: c.client(), Certificate: c.certified, Local: c.local(), Role: c.role}
 }
 
 // setDeadline bounds reads and writes during the handshake; the zero time

@@ -22,12 +22,12 @@ type listed struct {
 
 // caller is the client as a list may have it.
 func (c *Client) caller() metadata.Caller {
-	return metadata.Caller{Certificate: c.Certificate, Name: c.Name, Local: c.Local}
+	return metadata.Caller{Certificate: c.Certificate, Name: c.Name, Local: c.Local, Role: c.Role}
 }
 
 // rightLocked notes what a client may do. Error kind: NotFound: nothing.
 func (s *guests) rightLocked(g *Guest) error {
-	if g.Right = s.mu.access.list.Of(g.caller()); g.Right == metadata.NoRight {
+	if g.Right = metadata.Decide(g.caller(), s.mu.access.list); g.Right == metadata.NoRight {
 		return block.Errorf(block.NotFound, "volume %s is not for client %s", s.info.Name, g.caller())
 	}
 	return nil
@@ -42,7 +42,7 @@ func (s *guests) goBy(list *metadata.Access) {
 	}
 	s.mu.access.list = list
 	for g := range s.mu.here {
-		if list.Of(g.caller()) < g.Right && !g.out && !mutant.On(mutant.AccessStays) {
+		if metadata.Decide(g.caller(), list) < g.Right && !g.out && !mutant.On(mutant.AccessStays) {
 			g.out = true
 			s.log.Info("a client is cut: it may not use the volume any more, or only read it", "client", g.caller().String())
 			g.cutLocked()

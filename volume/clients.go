@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/trust"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -28,6 +29,7 @@ type Client struct {
 	// Certificate is whom the client's certificate names, or empty. Local: it uses a Unix socket.
 	Certificate string
 	Local       bool
+	Role        trust.Role    // in that certificate, if the cluster's CA issued it
 	Address     string        // for people
 	Patience    time.Duration // how long its requests may wait, if that is longer than Config.Hold (B5)
 }

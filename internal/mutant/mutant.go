@@ -136,6 +136,9 @@ const (
 	OutdatedReturns Mutant = "outdated-returns" // a client comes back though others have written meanwhile (A12)
 	AccessStays     Mutant = "access-stays"     // a client goes on though it may not use the volume any more (C9)
 
+	AnyRoleIsClient   Mutant = "any-role-is-client"  // a viewer's or daemon's certificate opens volumes that have no list (L15)
+	NameIsCertificate Mutant = "name-is-certificate" // a claimed name matches a client/ID entry (L15)
+
 	PlainLetIn      Mutant = "plain-let-in"     // a client comes in without TLS where it is required (C1)
 	PlainRemembered Mutant = "plain-remembered" // what came before TLS counts behind it (C2)
 	RevokedLetIn    Mutant = "revoked-let-in"   // a client comes in with a certificate that was revoked (C3)
@@ -264,7 +267,9 @@ func OfBackup() []Mutant {
 
 // OfAvailability lists the mutants of the L and U rules.
 func OfAvailability() []Mutant {
-	return []Mutant{}
+	return []Mutant{
+		AnyRoleIsClient, NameIsCertificate,
+	}
 }
 
 // All lists the mutants.

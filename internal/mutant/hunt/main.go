@@ -106,6 +106,9 @@ var (
 		mutant.OutdatedReturns: {"volume", []string{"-test.run", "^TestA12"}},
 		mutant.AccessStays:     {"volume", []string{"-test.run", "^TestC9"}},
 
+		mutant.AnyRoleIsClient:   {"cli", []string{"-test.run", "^TestL15AccessTable"}},
+		mutant.NameIsCertificate: {"cli", []string{"-test.run", "^TestL15AccessTable"}},
+
 		mutant.PlainLetIn:      {"nbd", []string{"-test.run", "^TestC1Nothing"}},
 		mutant.PlainRemembered: {"nbd", []string{"-test.run", "^TestC2"}},
 		mutant.RevokedLetIn:    {"internal/trust", []string{"-test.run", "^TestC3"}},
