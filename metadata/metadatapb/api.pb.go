@@ -3631,6 +3631,7 @@ type CreateVolumeRequest struct {
 	Owner            string                 `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
 	Access           *Access                `protobuf:"bytes,12,opt,name=access,proto3" json:"access,omitempty"` // who may use it, if the cluster does not know the volume that it is made from
 	Keys             *VolumeKeys            `protobuf:"bytes,40,opt,name=keys,proto3" json:"keys,omitempty"`
+	Replaces         []byte                 `protobuf:"bytes,41,opt,name=replaces,proto3" json:"replaces,omitempty"` // the volume that this one is about to replace; only the growth is checked against the quota
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3752,6 +3753,13 @@ func (x *CreateVolumeRequest) GetAccess() *Access {
 func (x *CreateVolumeRequest) GetKeys() *VolumeKeys {
 	if x != nil {
 		return x.Keys
+	}
+	return nil
+}
+
+func (x *CreateVolumeRequest) GetReplaces() []byte {
+	if x != nil {
+		return x.Replaces
 	}
 	return nil
 }
@@ -5223,6 +5231,7 @@ type OpenVolumeRequest struct {
 	Unattended    bool                   `protobuf:"varint,7,opt,name=unattended,proto3" json:"unattended,omitempty"` // no client wants it: anybody may take it over
 	Keeper        bool                   `protobuf:"varint,8,opt,name=keeper,proto3" json:"keeper,omitempty"`         // it only carries changes on, and is refused if anybody has the volume (H1)
 	Unwrapped     uint32                 `protobuf:"varint,40,opt,name=unwrapped,proto3" json:"unwrapped,omitempty"`  // the revision of the keys of the volume that the gateway has unwrapped
+	Caller        *ServedClient          `protobuf:"bytes,41,opt,name=caller,proto3" json:"caller,omitempty"`         // the identity of that client (L15); absent before level 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5318,6 +5327,13 @@ func (x *OpenVolumeRequest) GetUnwrapped() uint32 {
 		return x.Unwrapped
 	}
 	return 0
+}
+
+func (x *OpenVolumeRequest) GetCaller() *ServedClient {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
 }
 
 type OpenVolumeReply struct {
@@ -6099,6 +6115,7 @@ type RenewLeaseRequest struct {
 	Reached       *Reached               `protobuf:"bytes,11,opt,name=reached,proto3" json:"reached,omitempty"`                  // the answer to RenewLeaseReply.ask
 	Access        *uint64                `protobuf:"varint,12,opt,name=access,proto3,oneof" json:"access,omitempty"`             // the number of the Access that all its clients go by, 0: none; missing: it knows of no such thing
 	Served        []*ServedClient        `protobuf:"bytes,13,rep,name=served,proto3" json:"served,omitempty"`                    // each client once, as lists may have it
+	Level         uint32                 `protobuf:"varint,14,opt,name=level,proto3" json:"level,omitempty"`                     // that the gateway knows; 0 before level 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6224,6 +6241,13 @@ func (x *RenewLeaseRequest) GetServed() []*ServedClient {
 	return nil
 }
 
+func (x *RenewLeaseRequest) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
 // ServedClient is a client of a gateway, as far as that knows it.
 type ServedClient struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6232,6 +6256,8 @@ type ServedClient struct {
 	Local         bool                   `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"`            // it uses a Unix socket
 	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // of one of its connections, for people
+	Role          string                 `protobuf:"bytes,6,opt,name=role,proto3" json:"role,omitempty"`       // in a certificate of the cluster's CA; empty for other certificates
+	Silent        bool                   `protobuf:"varint,7,opt,name=silent,proto3" json:"silent,omitempty"`  // none of its connections shows a sign of life
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6299,6 +6325,20 @@ func (x *ServedClient) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *ServedClient) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *ServedClient) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
 }
 
 // LackingCopies are the groups of a volume with copies that are not complete, those that lack
@@ -10144,7 +10184,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06moment\x18\x05 \x01(\x04R\x06moment\x12\x17\n" +
 	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\x12\x18\n" +
 	"\abrought\x18\a \x01(\bR\abrought\x12\x14\n" +
-	"\x05loose\x18\b \x01(\bR\x05loose\"\xbf\x03\n" +
+	"\x05loose\x18\b \x01(\bR\x05loose\"\xdb\x03\n" +
 	"\x13CreateVolumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10160,7 +10200,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	" \x01(\x04R\amaxSize\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x123\n" +
 	"\x06access\x18\f \x01(\v2\x1b.sextant.metadata.v1.AccessR\x06access\x123\n" +
-	"\x04keys\x18( \x01(\v2\x1f.sextant.metadata.v1.VolumeKeysR\x04keys\"B\n" +
+	"\x04keys\x18( \x01(\v2\x1f.sextant.metadata.v1.VolumeKeysR\x04keys\x12\x1a\n" +
+	"\breplaces\x18) \x01(\fR\breplaces\"B\n" +
 	"\vVolumeReply\x123\n" +
 	"\x06volume\x18\x01 \x01(\v2\x1b.sextant.metadata.v1.VolumeR\x06volume\"\x14\n" +
 	"\x12ListVolumesRequest\"I\n" +
@@ -10256,7 +10297,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\avolumes\x18\x04 \x03(\tR\avolumes\x12\x12\n" +
 	"\x04more\x18\x05 \x01(\rR\x04more\x12\x14\n" +
 	"\x05begun\x18\x06 \x01(\tR\x05begun\"\x11\n" +
-	"\x0fNoteBackupReply\"\x87\x02\n" +
+	"\x0fNoteBackupReply\"\xc2\x02\n" +
 	"\x11OpenVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12 \n" +
@@ -10268,7 +10309,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"unattended\x18\a \x01(\bR\n" +
 	"unattended\x12\x16\n" +
 	"\x06keeper\x18\b \x01(\bR\x06keeper\x12\x1c\n" +
-	"\tunwrapped\x18( \x01(\rR\tunwrapped\"\x80\x02\n" +
+	"\tunwrapped\x18( \x01(\rR\tunwrapped\x129\n" +
+	"\x06caller\x18) \x01(\v2!.sextant.metadata.v1.ServedClientR\x06caller\"\x80\x02\n" +
 	"\x0fOpenVolumeReply\x123\n" +
 	"\x06volume\x18\x01 \x01(\v2\x1b.sextant.metadata.v1.VolumeR\x06volume\x12%\n" +
 	"\x0eclean_handover\x18\x02 \x01(\bR\rcleanHandover\x12\"\n" +
@@ -10319,7 +10361,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x03scl\x18\x04 \x01(\x04R\x03scl\x12\x10\n" +
 	"\x03lag\x18\x05 \x01(\x04R\x03lag\x12\x15\n" +
 	"\x06eta_ns\x18\x06 \x01(\x03R\x05etaNs\x12\x12\n" +
-	"\x04node\x18\a \x01(\tR\x04node\"\xdd\x05\n" +
+	"\x04node\x18\a \x01(\tR\x04node\"\xf3\x05\n" +
 	"\x11RenewLeaseRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x18\n" +
@@ -10336,17 +10378,20 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	" \x01(\v2\".sextant.metadata.v1.LackingCopiesR\alacking\x126\n" +
 	"\areached\x18\v \x01(\v2\x1c.sextant.metadata.v1.ReachedR\areached\x12\x1b\n" +
 	"\x06access\x18\f \x01(\x04H\x00R\x06access\x88\x01\x01\x129\n" +
-	"\x06served\x18\r \x03(\v2!.sextant.metadata.v1.ServedClientR\x06served\x1a;\n" +
+	"\x06served\x18\r \x03(\v2!.sextant.metadata.v1.ServedClientR\x06served\x12\x14\n" +
+	"\x05level\x18\x0e \x01(\rR\x05level\x1a;\n" +
 	"\rCountersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\t\n" +
-	"\a_access\"\x91\x01\n" +
+	"\a_access\"\xbd\x01\n" +
 	"\fServedClient\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\tR\vcertificate\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05local\x18\x03 \x01(\bR\x05local\x12\x1b\n" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x18\n" +
-	"\aaddress\x18\x05 \x01(\tR\aaddress\"\x89\x01\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04role\x18\x06 \x01(\tR\x04role\x12\x16\n" +
+	"\x06silent\x18\a \x01(\bR\x06silent\"\x89\x01\n" +
 	"\rLackingCopies\x12\x10\n" +
 	"\x03pgs\x18\x01 \x03(\rR\x03pgs\x12 \n" +
 	"\vmemberships\x18\x02 \x03(\rR\vmemberships\x12\x16\n" +
@@ -10911,170 +10956,171 @@ var file_metadata_metadatapb_api_proto_depIdxs = []int32{
 	62,  // 38: sextant.metadata.v1.CreateSnapshotRequest.snapshot:type_name -> sextant.metadata.v1.Snapshot
 	62,  // 39: sextant.metadata.v1.TakeMomentReply.taken:type_name -> sextant.metadata.v1.Snapshot
 	62,  // 40: sextant.metadata.v1.ForgetMomentsReply.snapshots:type_name -> sextant.metadata.v1.Snapshot
-	39,  // 41: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
-	75,  // 42: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
-	88,  // 43: sextant.metadata.v1.Attachment.caller:type_name -> sextant.metadata.v1.ServedClient
-	75,  // 44: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
-	3,   // 45: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
-	86,  // 46: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	145, // 47: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
-	92,  // 48: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
-	91,  // 49: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
-	90,  // 50: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
-	89,  // 51: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
-	22,  // 52: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
-	88,  // 53: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
-	92,  // 54: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
-	40,  // 55: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
-	144, // 56: sextant.metadata.v1.RenewLeaseReply.roll:type_name -> sextant.metadata.v1.Roll
-	87,  // 57: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
-	96,  // 58: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
-	93,  // 59: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
-	0,   // 60: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
-	98,  // 61: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
-	99,  // 62: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
-	97,  // 63: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
-	100, // 64: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
-	111, // 65: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 66: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
-	111, // 67: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 68: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
-	122, // 69: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
-	124, // 70: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
-	129, // 71: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
-	130, // 72: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
-	39,  // 73: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
-	86,  // 74: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	146, // 75: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
-	139, // 76: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
-	138, // 77: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
-	137, // 78: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
-	15,  // 79: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
-	110, // 80: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
-	28,  // 81: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
-	134, // 82: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
-	140, // 83: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
-	133, // 84: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
-	5,   // 85: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
-	133, // 86: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
-	75,  // 87: sextant.metadata.v1.Roll.attached:type_name -> sextant.metadata.v1.Attachment
-	12,  // 88: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
-	16,  // 89: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
-	29,  // 90: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
-	31,  // 91: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
-	33,  // 92: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
-	35,  // 93: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
-	37,  // 94: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
-	24,  // 95: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
-	45,  // 96: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
-	47,  // 97: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
-	49,  // 98: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
-	50,  // 99: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
-	51,  // 100: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
-	54,  // 101: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
-	55,  // 102: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
-	56,  // 103: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
-	53,  // 104: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
-	57,  // 105: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
-	59,  // 106: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
-	60,  // 107: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
-	63,  // 108: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
-	65,  // 109: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
-	67,  // 110: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
-	69,  // 111: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
-	73,  // 112: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
-	78,  // 113: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
-	84,  // 114: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
-	80,  // 115: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
-	82,  // 116: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
-	76,  // 117: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
-	87,  // 118: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
-	94,  // 119: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
-	71,  // 120: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
-	101, // 121: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
-	102, // 122: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
-	104, // 123: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
-	105, // 124: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
-	106, // 125: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
-	107, // 126: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 127: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 128: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
-	108, // 129: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
-	141, // 130: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
-	135, // 131: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
-	131, // 132: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
-	112, // 133: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
-	114, // 134: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
-	116, // 135: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
-	118, // 136: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
-	120, // 137: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
-	123, // 138: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
-	125, // 139: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
-	127, // 140: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
-	7,   // 141: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
-	9,   // 142: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
-	4,   // 143: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
-	13,  // 144: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
-	21,  // 145: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
-	30,  // 146: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
-	32,  // 147: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
-	34,  // 148: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
-	36,  // 149: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
-	38,  // 150: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
-	25,  // 151: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
-	46,  // 152: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
-	48,  // 153: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
-	46,  // 154: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 155: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
-	52,  // 156: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
-	46,  // 157: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 158: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 159: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 160: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 161: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
-	61,  // 162: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
-	61,  // 163: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
-	64,  // 164: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
-	66,  // 165: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
-	68,  // 166: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
-	70,  // 167: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
-	74,  // 168: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
-	79,  // 169: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
-	85,  // 170: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
-	81,  // 171: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
-	83,  // 172: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
-	77,  // 173: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
-	93,  // 174: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
-	95,  // 175: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
-	72,  // 176: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
-	103, // 177: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
-	103, // 178: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
-	103, // 179: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
-	103, // 180: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 181: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 182: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
-	103, // 183: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
-	103, // 184: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
-	109, // 185: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
-	142, // 186: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
-	136, // 187: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
-	132, // 188: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
-	113, // 189: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
-	115, // 190: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
-	117, // 191: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
-	119, // 192: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
-	121, // 193: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	121, // 194: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	126, // 195: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
-	128, // 196: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
-	8,   // 197: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
-	10,  // 198: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
-	4,   // 199: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
-	144, // [144:200] is the sub-list for method output_type
-	88,  // [88:144] is the sub-list for method input_type
-	88,  // [88:88] is the sub-list for extension type_name
-	88,  // [88:88] is the sub-list for extension extendee
-	0,   // [0:88] is the sub-list for field type_name
+	88,  // 41: sextant.metadata.v1.OpenVolumeRequest.caller:type_name -> sextant.metadata.v1.ServedClient
+	39,  // 42: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
+	75,  // 43: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
+	88,  // 44: sextant.metadata.v1.Attachment.caller:type_name -> sextant.metadata.v1.ServedClient
+	75,  // 45: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
+	3,   // 46: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
+	86,  // 47: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	145, // 48: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
+	92,  // 49: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
+	91,  // 50: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
+	90,  // 51: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
+	89,  // 52: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
+	22,  // 53: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
+	88,  // 54: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
+	92,  // 55: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
+	40,  // 56: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
+	144, // 57: sextant.metadata.v1.RenewLeaseReply.roll:type_name -> sextant.metadata.v1.Roll
+	87,  // 58: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
+	96,  // 59: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
+	93,  // 60: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
+	0,   // 61: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
+	98,  // 62: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
+	99,  // 63: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
+	97,  // 64: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
+	100, // 65: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
+	111, // 66: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 67: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
+	111, // 68: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 69: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
+	122, // 70: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
+	124, // 71: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
+	129, // 72: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
+	130, // 73: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
+	39,  // 74: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
+	86,  // 75: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	146, // 76: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
+	139, // 77: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
+	138, // 78: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
+	137, // 79: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
+	15,  // 80: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
+	110, // 81: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
+	28,  // 82: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
+	134, // 83: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
+	140, // 84: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
+	133, // 85: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
+	5,   // 86: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
+	133, // 87: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
+	75,  // 88: sextant.metadata.v1.Roll.attached:type_name -> sextant.metadata.v1.Attachment
+	12,  // 89: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
+	16,  // 90: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
+	29,  // 91: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
+	31,  // 92: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
+	33,  // 93: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
+	35,  // 94: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
+	37,  // 95: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
+	24,  // 96: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
+	45,  // 97: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
+	47,  // 98: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
+	49,  // 99: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
+	50,  // 100: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
+	51,  // 101: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
+	54,  // 102: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
+	55,  // 103: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
+	56,  // 104: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
+	53,  // 105: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
+	57,  // 106: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
+	59,  // 107: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
+	60,  // 108: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
+	63,  // 109: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
+	65,  // 110: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
+	67,  // 111: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
+	69,  // 112: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
+	73,  // 113: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
+	78,  // 114: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
+	84,  // 115: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
+	80,  // 116: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
+	82,  // 117: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
+	76,  // 118: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
+	87,  // 119: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
+	94,  // 120: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
+	71,  // 121: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
+	101, // 122: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
+	102, // 123: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
+	104, // 124: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
+	105, // 125: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
+	106, // 126: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
+	107, // 127: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 128: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 129: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
+	108, // 130: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
+	141, // 131: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
+	135, // 132: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
+	131, // 133: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
+	112, // 134: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
+	114, // 135: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
+	116, // 136: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
+	118, // 137: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
+	120, // 138: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
+	123, // 139: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
+	125, // 140: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
+	127, // 141: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
+	7,   // 142: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
+	9,   // 143: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
+	4,   // 144: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
+	13,  // 145: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
+	21,  // 146: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
+	30,  // 147: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
+	32,  // 148: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
+	34,  // 149: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
+	36,  // 150: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
+	38,  // 151: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
+	25,  // 152: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
+	46,  // 153: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
+	48,  // 154: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
+	46,  // 155: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 156: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
+	52,  // 157: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
+	46,  // 158: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 159: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 160: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 161: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 162: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
+	61,  // 163: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
+	61,  // 164: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
+	64,  // 165: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
+	66,  // 166: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
+	68,  // 167: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
+	70,  // 168: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
+	74,  // 169: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
+	79,  // 170: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
+	85,  // 171: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
+	81,  // 172: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
+	83,  // 173: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
+	77,  // 174: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
+	93,  // 175: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
+	95,  // 176: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
+	72,  // 177: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
+	103, // 178: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
+	103, // 179: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
+	103, // 180: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
+	103, // 181: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 182: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 183: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
+	103, // 184: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
+	103, // 185: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
+	109, // 186: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
+	142, // 187: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
+	136, // 188: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
+	132, // 189: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
+	113, // 190: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
+	115, // 191: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
+	117, // 192: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
+	119, // 193: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
+	121, // 194: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	121, // 195: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	126, // 196: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
+	128, // 197: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
+	8,   // 198: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
+	10,  // 199: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
+	4,   // 200: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
+	145, // [145:201] is the sub-list for method output_type
+	89,  // [89:145] is the sub-list for method input_type
+	89,  // [89:89] is the sub-list for extension type_name
+	89,  // [89:89] is the sub-list for extension extendee
+	0,   // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_metadata_metadatapb_api_proto_init() }

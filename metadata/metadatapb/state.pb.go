@@ -1955,6 +1955,7 @@ type CreateVolume struct {
 	Owner         string                 `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
 	Access        *Access                `protobuf:"bytes,12,opt,name=access,proto3" json:"access,omitempty"` // as in CreateVolumeRequest
 	Keys          *VolumeKeys            `protobuf:"bytes,40,opt,name=keys,proto3" json:"keys,omitempty"`
+	Replaces      []byte                 `protobuf:"bytes,41,opt,name=replaces,proto3" json:"replaces,omitempty"` // as in CreateVolumeRequest; from level 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2076,6 +2077,13 @@ func (x *CreateVolume) GetAccess() *Access {
 func (x *CreateVolume) GetKeys() *VolumeKeys {
 	if x != nil {
 		return x.Keys
+	}
+	return nil
+}
+
+func (x *CreateVolume) GetReplaces() []byte {
+	if x != nil {
+		return x.Replaces
 	}
 	return nil
 }
@@ -5141,7 +5149,7 @@ const file_metadata_metadatapb_state_proto_rawDesc = "" +
 	"\x06length\x18\x03 \x01(\x04R\x06length\"X\n" +
 	"\fSetNodeState\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x124\n" +
-	"\x05state\x18\x02 \x01(\x0e2\x1e.sextant.metadata.v1.NodeStateR\x05state\"\xaa\x03\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x1e.sextant.metadata.v1.NodeStateR\x05state\"\xc6\x03\n" +
 	"\fCreateVolume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -5158,7 +5166,8 @@ const file_metadata_metadatapb_state_proto_rawDesc = "" +
 	" \x01(\x04R\amaxSize\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x123\n" +
 	"\x06access\x18\f \x01(\v2\x1b.sextant.metadata.v1.AccessR\x06access\x123\n" +
-	"\x04keys\x18( \x01(\v2\x1f.sextant.metadata.v1.VolumeKeysR\x04keys\"T\n" +
+	"\x04keys\x18( \x01(\v2\x1f.sextant.metadata.v1.VolumeKeysR\x04keys\x12\x1a\n" +
+	"\breplaces\x18) \x01(\fR\breplaces\"T\n" +
 	"\rSetVolumeKeys\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x123\n" +
 	"\x04keys\x18\x02 \x01(\v2\x1f.sextant.metadata.v1.VolumeKeysR\x04keys\"\x8e\x01\n" +
