@@ -7,6 +7,9 @@ GO     ?= go
 BIN    := bin
 # make lint vets all there is, so no test has to.
 TEST   := $(GO) test -vet=off
+# Build tags select the tier: none for make test, system for root and other programs, soak (with system) for long runs.
+SYSTEM := $(TEST) -tags system
+SOAK   := $(TEST) -tags system,soak
 # So what is compiled in one folder is found by all others: clones, and the former builds that tests make.
 export GOFLAGS ?= -trimpath
 CACHE  := $(CURDIR)/.cache
@@ -34,7 +37,7 @@ VM_PACKAGES   := ./integration/vm/...
 SIDE_BY_SIDE  ?= 6
 # The race detector watches the product. Under integration it would watch nothing but the tests,
 # and these have to keep up with the daemons that they start.
-# Nor is there anything to watch in packages without goroutines: those whose tests compute for long run without it.
+# Nor is there anything to watch in packages without goroutines: those whose tests compute for long run only in make test.
 PURE_PACKAGES := ./logstore/places ./metadata/state ./metadata/steward ./volume/quorum ./wire
 # These wait for nothing either, and keep the race detector: its builds check invariants, too.
 CHECKED_PACKAGES := ./console/page ./logstore/chain ./logstore/ckpt ./logstore/format ./logstore/hydration ./logstore/index ./logstore/reclaim \
@@ -43,7 +46,8 @@ CHECKED_PACKAGES := ./console/page ./logstore/chain ./logstore/ckpt ./logstore/f
 # Those whose tests take longest come first, so that two go on to the end. Metadata members elect a leader again and
 # again, and have to answer each other in time: their tests come when all others are over.
 RACE_PACKAGES  = $(shell $(GO) list ./volume ./s3sync/view ./logstore ./... | grep -v -e '/integration' -e '/internal/lint' -e '/raftnode$$' $(patsubst ./%,-e '/%$$',$(PURE_PACKAGES) $(CHECKED_PACKAGES)))
-PLAIN_PACKAGES = $(shell $(GO) list ./integration/... | grep -v -e '/integration/vm' -e '/integration/torture' -e '/integration/sim')
+# The packages under integration that have system tests, except those with a target of their own.
+PLAIN_PACKAGES = $(filter-out ./integration/vm% ./integration/torture,$(shell scripts/tagged -packages system ./integration))
 TEST_TIMEOUT  ?= 20m
 FUZZTIME      ?= 30s
 
@@ -52,7 +56,7 @@ FUZZTIME      ?= 30s
 
 .PHONY: help
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/\1\t\2/' | expand -t 12
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/\1\t\2/' | expand -t 16
 
 .PHONY: build
 build: ## build bin/sextant
@@ -95,7 +99,7 @@ release: $(NFPM) ## make dist/: the static program, a .deb, an .rpm, SHA256SUMS;
 test-package: deps release ## install, upgrade, remove and purge the packages in a minimal Debian; go install; start the units in a virtual machine
 	@scripts/deps package
 	@VERSION=$(VERSION) scripts/test-package $(NFPM)
-	$(TEST) ./integration/vm/boot -run TestUnitsServeACluster -count=1 -v -timeout $(TEST_TIMEOUT) | grep -v '^=== '
+	$(SOAK) ./integration/vm/boot -run TestUnitsServeACluster -count=1 -v -timeout $(TEST_TIMEOUT) | grep -v '^=== '
 
 .PHONY: run
 run: ## build, start a whole system in one process, tell how to attach to it
@@ -103,15 +107,27 @@ run: ## build, start a whole system in one process, tell how to attach to it
 	@$(MAKE) --no-print-directory build
 	@scripts/run
 
+# The slowest packages come first, so that both processors stay busy to the end.
 .PHONY: test
-test: deps fmt lint test-alerts test-race test-rest ## everything that CI runs
+test: ## every package's tests that need only Go: no root, no other programs
+	$(TEST) -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) ./volume ./metadata/raftnode ./logstore ./cli ./...
+
+.PHONY: test-system
+test-system: deps fmt lint test-alerts test-race test-rest ## as root: lint, race detector, processes, file systems, a guest, short torture, mutants
+
+.PHONY: soak
+soak: test-soak crash sim torture ## as root, for about an hour: test-soak, crash, sim and torture
+
+.PHONY: test-soak
+test-soak: deps ## the tests with the build tag soak
+	$(SOAK) -p 1 -count=1 -timeout 60m $$(scripts/tagged soak)
 
 # Metadata members, what crosses the test of a torture, and an emulated guest have to be in time. What only computes
 # has no more of the processors than they leave, and gives them back at once.
 .PHONY: test-rest
-test-rest: ## test-members, test-torture, the mutants of daemons and test-vm; what they leave of the processors goes to the other mutants, test-long and test-pure
+test-rest: ## test-members, test-alone, test-torture, the mutants of daemons and test-vm; what they leave of the processors goes to the other mutants, test-long and test-pure
 	@chrt --idle 0 $(MAKE) --no-print-directory mutants test-long test-pure BY=machines & computed=$$!; \
-	$(MAKE) --no-print-directory test-members test-torture mutants test-vm BY=daemons; intime=$$?; \
+	$(MAKE) --no-print-directory test-members test-alone test-torture mutants test-vm BY=daemons; intime=$$?; \
 	wait $$computed && exit $$intime
 
 # What needs neither root nor a network, and takes seconds.
@@ -131,8 +147,9 @@ fmt: ## check that gofmt has nothing to change
 	if [ -n "$$files" ]; then echo "gofmt would change (run gofmt -w):"; echo "$$files"; exit 1; fi
 
 .PHONY: lint
-lint: $(GOLANGCI) ## golangci-lint, then our own rules
+lint: $(GOLANGCI) ## golangci-lint and go vet on all tiers, then our own rules
 	$(GOLANGCI) run
+	$(GO) vet -tags system,soak ./...
 	$(TEST) ./internal/lint
 	$(TEST) ./cli -run '^TestManual'
 
@@ -147,38 +164,28 @@ test-alerts: ## promtool tries the alerts of deploy/, and reads what its dashboa
 # otherwise; scripts run the command hundreds of times.
 .PHONY: test-race
 test-race test-members test-pure: export GORACE = atexit_sleep_ms=50
-test-race: ## go test -race on the product's packages that have goroutines; beside it, for they mostly wait, test-ext4 and all that is tested from outside
+test-race: ## go test -race on the product's packages that have goroutines; beside it, for they mostly wait, the tests of processes and the scripts
 	$(GO) build -race ./... && $(GO) build -race -ldflags '-X main.version=v-test' -o $(RACE_BINARY) .
-	@$(TEST) -p 2 -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) -skip '$(SHOWS)|$(RACE_TESTS)' $(PLAIN_PACKAGES) & outside=$$!; \
-	$(TEST) -race -p 2 -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) -skip '$(EXT4_TEST)|$(RACE_TESTS)' $(RACE_PACKAGES); inside=$$?; \
-	SEXTANT_BINARY=$(RACE_BINARY) $(TEST) -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) -run '$(RACE_TESTS)' ./cli ./integration & scripts=$$!; \
-	$(EXT4) || inside=$$?; \
-	wait $$scripts || inside=$$?; \
-	wait $$outside && exit $$inside
+	@$(SYSTEM) -p 2 -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) $(PLAIN_PACKAGES) & outside=$$!; \
+	status=0; \
+	$(SYSTEM) -race -p 2 -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) $(RACE_PACKAGES) || status=$$?; \
+	SEXTANT_BINARY=$(RACE_BINARY) $(SYSTEM) -parallel $(SIDE_BY_SIDE) -timeout $(TEST_TIMEOUT) -run '^TestScripts$$' ./cli || status=$$?; \
+	wait $$outside && exit $$status
+
+# The daemons of the scripts. The command itself, which scripts run hundreds of times, is built without the race detector.
+RACE_BINARY := $(CURDIR)/$(BIN)/sextant-race
 
 .PHONY: test-pure
-test-pure: ## the tests that only compute
-	$(TEST) -timeout $(TEST_TIMEOUT) $(PURE_PACKAGES) ./integration/sim
-	$(TEST) -race -timeout $(TEST_TIMEOUT) $(CHECKED_PACKAGES)
+test-pure: ## go test -race on the packages that only compute, for the invariants that such builds check
+	$(SYSTEM) -race -timeout $(TEST_TIMEOUT) $(CHECKED_PACKAGES)
 
 .PHONY: test-members
 test-members: ## go test -race on the metadata members
-	$(TEST) -race -timeout $(TEST_TIMEOUT) -skip '$(ALONE_TESTS)' ./metadata/raftnode
-	$(TEST) -timeout $(TEST_TIMEOUT) -run '$(ALONE_TESTS)' ./metadata/raftnode
+	$(SYSTEM) -race -timeout $(TEST_TIMEOUT) ./metadata/raftnode
 
-# Tests whose daemons run under the race detector. Scripts run the command hundreds of times: that runs without it.
-RACE_TESTS  := ^Test(Scripts|ForeignClients)$$
-RACE_BINARY := $(CURDIR)/$(BIN)/sextant-race
-
-# Tests that run after all others, without the race detector: their names end so. Each says why.
-ALONE_TESTS := _RunsAlone$$
-
-# Tests that show on purpose for long what other tests prove in a moment. Each has a command of its own below.
-SHOWS := ^Test(H2ClientMeetsAKeeper|H6FiveOfNineSilent|H8RestartsMoveNothing|H22FileSystemIsFilled|UnitsServeACluster)$$
-
-# All tests of the log store, which test-race has run in memory, on ext4.
-EXT4_TEST := ^TestAllOnExt4$$
-EXT4      := $(TEST) -count=1 -timeout $(TEST_TIMEOUT) ./logstore -run '$(EXT4_TEST)'
+.PHONY: test-alone
+test-alone: ## the system tests that cannot run under the race detector, one package at a time
+	$(SYSTEM) -p 1 -count=1 -timeout $(TEST_TIMEOUT) $$(scripts/tagged 'system && !race')
 
 # Each of them keeps one processor busy.
 .PHONY: test-long
@@ -189,7 +196,7 @@ test-long: ## test-crash and test-sim side by side
 
 .PHONY: test-ext4
 test-ext4: ## the log store's tests on ext4 in a loop file
-	$(EXT4)
+	$(SYSTEM) -count=1 -timeout $(TEST_TIMEOUT) ./logstore -run '^TestAllOnExt4$$'
 
 # Random scripts from a seed drawn anew; a failure prints the command that
 # repeats it.
@@ -205,7 +212,7 @@ crash: ## N (100000) power cuts of the log store, random scripts
 bench-open: ## how long stores of 10, 20 and 50 GiB take to open (needs 70 GB)
 	$(TEST) ./logstore -run TestOpenTimes -v -timeout 20m -open.gib 10,20,50
 
-# Where make test begins to draw random scripts and worlds: a number made of the commit. So a new commit tries
+# Where make test-system begins to draw random scripts and worlds: a number made of the commit. So a new commit tries
 # new ones, and wherever a commit is tested, it meets the same. make crash and make sim draw anew.
 FIRST_SEED = $(shell printf %d 0x$$(git rev-parse --short=10 HEAD 2>/dev/null || echo 1))
 
@@ -219,7 +226,7 @@ VERSITYGW         := $(TOOLS)/versitygw-$(VERSITYGW_VERSION)
 
 .PHONY: backup-check
 backup-check: $(VERSITYGW) ## a minute (SECONDS) of writes over a real S3 server that errs and is away (AWAY); random seconds, snapshots and a lost cluster are restored
-	$(TEST) -count=1 -v -timeout 60m ./integration/backup -backup.time=$(or $(SECONDS),60)s -backup.away=$(or $(AWAY),0s) -backup.versitygw=$(VERSITYGW) | grep -v '^=== '
+	$(SYSTEM) -count=1 -v -timeout 60m ./integration/backup -backup.time=$(or $(SECONDS),60)s -backup.away=$(or $(AWAY),0s) -backup.versitygw=$(VERSITYGW) | grep -v '^=== '
 
 $(VERSITYGW):
 	@mkdir -p $(TOOLS) && work=$$(mktemp -d $(TOOLS)/build.XXXXXX) && trap 'rm -rf "$$work"' EXIT && \
@@ -229,11 +236,11 @@ $(VERSITYGW):
 
 .PHONY: torture
 torture: deps ## MINUTES (30) of a cluster of processes under random faults, its clients' history checked; SEED repeats a plan; an odd one has certificates, every other two encrypted volumes, every other four spare nodes
-	$(TEST) -count=1 -v -timeout 0 ./integration/torture -run '^TestTorture$$' -torture.time=$(or $(MINUTES),30)m -torture.seed=$(or $(SEED),0)
+	$(SYSTEM) -count=1 -v -timeout 0 ./integration/torture -run '^TestTorture$$' -torture.time=$(or $(MINUTES),30)m -torture.seed=$(or $(SEED),0)
 
 .PHONY: test-torture
 test-torture: deps ## a minute of that; a zone away and one node more; file systems whose gateway dies
-	$(TEST) -count=1 -timeout $(TEST_TIMEOUT) ./integration/torture -torture.time=1m
+	$(SYSTEM) -count=1 -timeout $(TEST_TIMEOUT) ./integration/torture -torture.time=1m
 
 # Worlds of the simulator. A failure prints the command that repeats it with
 # what happened last: make sim SEED=...
@@ -254,7 +261,7 @@ mutants: ## break each rule on purpose: the tests must notice; BY=daemons: those
 
 .PHONY: test-vm
 test-vm: deps ## the tests in a virtual machine: a real kernel attaches
-	$(TEST) -count=1 -timeout $(TEST_TIMEOUT) -skip '$(SHOWS)' $(VM_PACKAGES)
+	$(SYSTEM) -count=1 -timeout $(TEST_TIMEOUT) $(VM_PACKAGES)
 
 # They come through npm, into the cache. The browser is the machine's own.
 BROWSER_GEAR := playwright-core@1.66.1 axe-core@4.14.1
@@ -278,7 +285,7 @@ bench: deps build ## Sextant beside nbdkit, in one run; QUICK=1 takes under 90 s
 bench-restore: ## the first read of a restored volume of 10 GiB and of 10 TiB, 30 ms a request to the store; how long a clone takes
 	$(TEST) ./s3sync/origin -run TestFirstRead -count=1 -v -origin.groups 1 -origin.gib 10 -origin.answer 30ms | grep first_test
 	$(TEST) ./s3sync/origin -run TestFirstRead -count=1 -v -origin.groups 1024 -origin.gib 10 -origin.answer 30ms | grep first_test
-	$(TEST) ./integration/backup -run TestK15 -count=1 -v -backup.clones 9 | grep 'backup_test.go\|FAIL\|PASS'
+	$(SYSTEM) ./integration/backup -run TestK15 -count=1 -v -backup.clones 9 | grep 'backup_test.go\|FAIL\|PASS'
 
 # On the disk of SEXTANT_BENCH_DIR. Leave FILE alone: with 80 log files instead of some 512 write amplification is half
 # as high again.
@@ -289,52 +296,52 @@ bench-clean: ## cleaning: a store of SIZE MiB (2048), FILE MiB a file (as a disk
 
 .PHONY: replace-show
 replace-show: ## writes at QD32 with and without a segment being replaced, FOR (20s) each, TURNS (3) times
-	$(TEST) ./integration -run TestReplaceShow -count=1 -v -timeout 30m \
+	$(SYSTEM) ./integration -run TestReplaceShow -count=1 -v -timeout 30m \
 		-replace.for=$(or $(FOR),20s) -replace.turns=$(or $(TURNS),3) -replace.size=$(or $(SIZE),512) -replace.judge
 
 .PHONY: repair-show
 repair-show: ## one of nine nodes dies for good, while clients write and while nobody does: all copies are made anew, SIZE (2048) MiB of data
-	$(TEST) ./integration -run 'TestRepairShow|TestH2ClientMeetsAKeeper' -parallel 1 -count=1 -v -timeout 30m \
+	$(SOAK) ./integration -run 'TestRepairShow|TestH2ClientMeetsAKeeper' -parallel 1 -count=1 -v -timeout 30m \
 		-repair.for=$(or $(FOR),20s) -repair.size=$(or $(SIZE),2048) -repair.group=64 -repair.judge -idle.size=$(or $(SIZE),2048) -idle.judge | grep -v '^=== '
 
 .PHONY: silence-show
 silence-show: ## five of nine machines are silent FOR (15m): nothing is copied, and status says why
-	$(TEST) ./integration -run TestH6FiveOfNineSilent -count=1 -v -timeout 60m -silent.for=$(or $(FOR),15m) | grep -v '^=== '
+	$(SOAK) ./integration -run TestH6FiveOfNineSilent -count=1 -v -timeout 60m -silent.for=$(or $(FOR),15m) | grep -v '^=== '
 
 .PHONY: upgrade-show
 upgrade-show: deps ## every daemon restarted in turn while fio writes and verifies SIZE (512) MiB; then the same from the released build to this one
-	$(TEST) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.size=$(or $(SIZE),512) | grep -v '^=== '
-	$(TEST) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.size=$(or $(SIZE),512) -restart.released | grep -v '^=== '
+	$(SOAK) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.size=$(or $(SIZE),512) | grep -v '^=== '
+	$(SOAK) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.size=$(or $(SIZE),512) -restart.released | grep -v '^=== '
 
 .PHONY: record-restart
 record-restart: deps ## every daemon restarted in turn, recorded as a test of the alerts: none may fire
-	$(TEST) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.record=$(CURDIR)/deploy/prometheus/tests-restart.yml | grep -v '^=== '
+	$(SOAK) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.record=$(CURDIR)/deploy/prometheus/tests-restart.yml | grep -v '^=== '
 
 .PHONY: takeover
 takeover: ## kill a gateway under load with 1 and GROUPS (1000) groups written: how long another takes to serve
-	$(TEST) ./integration -run 'TestTakeoverAfterKill' -count=1 -v -timeout 20m -takeover.groups 1,$(or $(GROUPS),1000) -takeover.within 1s | grep -v '^=== '
+	$(SYSTEM) ./integration -run 'TestTakeoverAfterKill' -count=1 -v -timeout 20m -takeover.groups 1,$(or $(GROUPS),1000) -takeover.within 1s | grep -v '^=== '
 
 .PHONY: hydrate-show
 hydrate-show: ## a daemon away for AWAY (60s) under load, for longer than the logs, a lost disk; beside cp (RATIO 0.5); SIZE (3072) MiB, 50 GB of disk
-	$(TEST) ./integration -run TestHydrationShow -count=1 -v -timeout 30m \
+	$(SYSTEM) ./integration -run TestHydrationShow -count=1 -v -timeout 30m \
 		-hydrate.away=$(or $(AWAY),60s) -hydrate.size=$(or $(SIZE),3072) -hydrate.ratio=$(or $(RATIO),0.5)
 
 .PHONY: growth-show
 growth-show: deps ## a file system is filled while its volume grows by itself from 1 GiB to GIB (8), once a minute, in a virtual machine
-	$(TEST) ./integration/vm/attach -run 'TestH22' -count=1 -v -timeout 60m -grow.to=$(or $(GIB),8) | grep -v '^=== '
+	$(SOAK) ./integration/vm/attach -run 'TestH22' -count=1 -v -timeout 60m -grow.to=$(or $(GIB),8) | grep -v '^=== '
 
 .PHONY: attach-show
 attach-show: deps ## ROUNDS (10) of all that can happen to the gateway of an attached disk, in a virtual machine; its helper killed, memory short
-	$(TEST) ./integration/vm/attach -run 'TestA[0-9]' -count=1 -v -timeout 60m -attach.rounds=$(or $(ROUNDS),10) | grep -v '^=== '
-	$(TEST) ./integration/vm/boot -count=1 -v -timeout 20m -boot.size=1TiB | grep -v '^=== '
+	$(SYSTEM) ./integration/vm/attach -run 'TestA[0-9]' -count=1 -v -timeout 60m -attach.rounds=$(or $(ROUNDS),10) | grep -v '^=== '
+	$(SOAK) ./integration/vm/boot -count=1 -v -timeout 20m -boot.size=1TiB | grep -v '^=== '
 
 .PHONY: security-show
 security-show: deps ## who gets in, and what links and stolen disks tell: GIB (1) of text on an encrypted volume
-	$(TEST) ./cli -run '^TestScripts$$/^(tls|certs|certs_data|allow|encrypt)$$' -count=1 -v | grep -- '--- '
-	$(TEST) ./integration/conformance -run 'TLS$$' -count=1 -v | grep -v '^=== '
-	$(TEST) ./integration -run '^Test(C8|C9|E1|E4)' -parallel 1 -count=1 -v -timeout 60m -secret.size=$$(($(or $(GIB),1) * 1024)) | grep -v '^=== '
+	$(SYSTEM) ./cli -run '^TestScripts$$/^(tls|certs|certs_data|allow|encrypt)$$' -count=1 -v | grep -- '--- '
+	$(SYSTEM) ./integration/conformance -run 'TLS$$' -count=1 -v | grep -v '^=== '
+	$(SYSTEM) ./integration -run '^Test(C8|C9|E1|E4)' -parallel 1 -count=1 -v -timeout 60m -secret.size=$$(($(or $(GIB),1) * 1024)) | grep -v '^=== '
 	$(TEST) ./volume ./volume/seal -run '^Test(E2|E6)' -count=1 -v | grep -- '--- '
-	$(TEST) ./integration/vm/attach -run '^TestA14' -count=1 -v -timeout 20m | grep -v '^=== '
+	$(SYSTEM) ./integration/vm/attach -run '^TestA14' -count=1 -v -timeout 20m | grep -v '^=== '
 
 .PHONY: generate
 generate: ## regenerate what is generated

@@ -20,6 +20,7 @@ import (
 	"github.com/sextantdisk/sextant/cli"
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/internal/ports"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/trust/trusttest"
 )
 
@@ -52,56 +53,25 @@ const scriptTimeout = 10 * time.Minute
 // eventualTimeout bounds the command "eventually".
 const eventualTimeout = 20 * time.Second
 
-// TestScripts runs testdata/script. Beside the commands of testscript there
-// are
-//
-//	daemon NAME [ARGS...]     start sextant (or cluster.BinaryEnv) in the background; its ready
-//	                          line becomes variables NAME_listen, NAME_http, ... 127.0.0.1:0
-//	                          becomes a port that no other test gets when the daemon has ended.
-//	                          Without ARGS: start it once more
-//	port NAME...              each becomes such an address, for daemons that are told of it before
-//	kill-daemon NAME          as a power cut would
-//	stop-daemon NAME          SIGTERM; it must end with status 0
-//	status N COMMAND...       run it: its exit status must be exactly N
-//	eventually REGEXP COMMAND...  run it until its output matches
-//	[!] json PATH [VALUE]     the JSON of the last standard output has VALUE
-//	                          at PATH, such as nodes.0.zone, volumes.len (length),
-//	                          or, without VALUE, has something there
-//
-// $CERTS has folders with certificates: server and client, clients that are expired and revoked,
-// foreign: a server and a client of another CA, and ending: a server whose certificate soon expires.
-func TestScripts(t *testing.T) {
-	certs := certificates(t)
-	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata/script",
-		RequireExplicitExec: true,
-		RequireUniqueNames:  true,
-		Deadline:            time.Now().Add(scriptTimeout),
-		Setup: func(e *testscript.Env) error {
-			binary, err := exec.LookPath("sextant")
-			if err != nil {
-				return err
-			}
-			if path := os.Getenv(cluster.BinaryEnv); path != "" {
-				binary = path
-			}
-			if race := os.Getenv("GORACE"); race != "" {
-				e.Setenv("GORACE", race)
-			}
-			e.Setenv("CERTS", certs)
-			e.Values[daemonsKey{}] = &daemons{binary: binary, dir: e.WorkDir, byName: map[string]*cluster.Daemon{}}
-			return nil
-		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
-			"daemon":      startDaemon,
-			"port":        keepPorts,
-			"stop-daemon": stopDaemon,
-			"kill-daemon": killDaemon,
-			"status":      exitStatus,
-			"eventually":  eventually,
-			"json":        assertJSON,
-		},
-	})
+// posixTools are the only programs, beside sextant, that scripts of the default tier can run.
+var posixTools = []string{"cat", "chmod", "cp", "grep", "ls", "mkdir", "mv", "rm", "sed", "sh", "tr"}
+
+// scripts returns the scripts of this test tier, and the directories in which they find programs.
+func scripts(t *testing.T) (files []string, path string) {
+	files, err := filepath.Glob("testdata/script/*.txtar")
+	testutil.Must(t, err)
+	if testutil.System {
+		more, err := filepath.Glob("testdata/script/system/*.txtar")
+		testutil.Must(t, err)
+		return append(files, more...), os.Getenv("PATH")
+	}
+	path = t.TempDir()
+	for _, name := range append([]string{"sextant"}, posixTools...) {
+		program, err := exec.LookPath(name)
+		testutil.Must(t, err)
+		testutil.Must(t, os.Symlink(program, filepath.Join(path, name)))
+	}
+	return files, path
 }
 
 func certificates(t *testing.T) (dir string) {

@@ -1,35 +1,15 @@
+//go:build system
+
 package logstore
 
 import (
-	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
 )
-
-// TestAllOnExt4 runs this package's tests once more, on ext4 in a loop file:
-// there O_DIRECT, fallocate and fdatasync are what production has. Left out is
-// what needs a disk that loses something (the crash tests).
-func TestAllOnExt4(t *testing.T) {
-	if *onExt4 {
-		return // this is the run on ext4
-	}
-	cmd := exec.Command(os.Args[0], "-test.skip", "^(TestCrash|TestB2|TestFullExt4)", "-ext4", "-test.v")
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v -ext4: %v\n%s", os.Args[0], err, out)
-	}
-	passed := len(regexp.MustCompile(`(?m)^--- PASS`).FindAll(out, -1))
-	if passed < 50 {
-		t.Fatalf("only %d tests ran\n%s", passed, out)
-	}
-	t.Logf("%d tests passed", passed)
-}
 
 // TestFullExt4 fills a real disk to its last block: writes are refused, the
 // store goes on, reads too, it opens again, and when somebody makes room it

@@ -1,3 +1,5 @@
+//go:build system
+
 package torture
 
 import (
@@ -36,7 +38,7 @@ func TestTorture(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again := fmt.Sprintf("go test ./integration/torture -run '^TestTorture$' -v -timeout 0 -torture.seed %d -torture.time %v", s, *long)
+	again := fmt.Sprintf("go test -tags system ./integration/torture -run '^TestTorture$' -v -timeout 0 -torture.seed %d -torture.time %v", s, *long)
 	if err := os.WriteFile(dir+"/again", []byte(again+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build system
+
 package vm
 
 import (
@@ -70,18 +72,6 @@ func damage(t *testing.T, disk string) int {
 				return 0
 			}
 		}
-	}
-}
-
-func TestFilesCallsAreValidated(t *testing.T) {
-	for _, v := range []Volumes{{}, {Ext4: Volume{Addr: "192.0.2.1:1"}}, {XFS: Volume{Addr: "127.0.0.1:1", Export: "a'b"}}} {
-		if calls, err := filesCalls(v); !errors.Is(err, block.Invalid) {
-			t.Errorf("%+v: %q, %v", v, calls, err)
-		}
-	}
-	calls, err := filesCalls(Volumes{XFS: Volume{"127.0.0.1:7", "a b"}, Large: Volume{"127.0.0.1:8", ""}})
-	if want := "use xfs 10.0.2.2 7 'a b'\nlarge 10.0.2.2 8 ''\n"; err != nil || calls != want {
-		t.Errorf("%q, %v", calls, err)
 	}
 }
 

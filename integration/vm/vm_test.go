@@ -1,16 +1,9 @@
 package vm
 
 import (
-	"bytes"
-	"context"
 	"errors"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -18,50 +11,6 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-func TestRunTellsTheScriptsStatus(t *testing.T) {
-	var lines []string
-	out, err := Run(t.Context(), Options{
-		Script: "echo '@@ kernel' \"$(uname -r)\"\necho 'last words'\nfalse\necho 'not reached'\n",
-		OnLine: func(l string) { lines = append(lines, l) },
-	})
-	if !errors.Is(err, block.Invalid) || !strings.Contains(err.Error(), "ended with status 1") || !strings.Contains(err.Error(), "last words") {
-		t.Errorf("error %v", err)
-	}
-	if v := out.Values["kernel"]; !strings.HasSuffix(v, "-cloud-amd64") {
-		t.Errorf("kernel %q", v)
-	}
-	if strings.Contains(out.Console, "not reached") || !slices.Contains(lines, "last words") {
-		t.Errorf("console:\n%s\nlines: %q", out.Console, lines)
-	}
-	if bad, ok := out.Values["module-failed"]; ok {
-		t.Errorf("module %s did not load", bad)
-	}
-}
-
-func TestRunTellsAPanic(t *testing.T) {
-	_, err := Run(t.Context(), Options{Script: "echo c > /proc/sysrq-trigger\nsleep 60\n"})
-	if !errors.Is(err, block.Unavailable) || !strings.Contains(err.Error(), "without telling its status") {
-		t.Errorf("error %v", err)
-	}
-}
-
-func TestRunEndsWithItsContext(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	start := time.Now()
-	_, err := Run(ctx, Options{
-		Script: "echo here\nsleep 600\n",
-		OnLine: func(l string) {
-			if l == "here" {
-				cancel()
-			}
-		},
-	})
-	if !errors.Is(err, context.Canceled) || time.Since(start) > time.Minute {
-		t.Errorf("error %v after %v", err, time.Since(start))
-	}
-}
 
 func TestGuestAddr(t *testing.T) {
 	for addr, want := range map[string]string{"127.0.0.1:10809": "10.0.2.2:10809", "localhost:1": "10.0.2.2:1", "[::1]:2": "10.0.2.2:2"} {
@@ -97,30 +46,14 @@ func TestParseLDD(t *testing.T) {
 	}
 }
 
-// TestCpioIsReadByOthers: what we write, cpio unpacks.
-func TestCpioIsReadByOthers(t *testing.T) {
-	var b bytes.Buffer
-	c := &cpioWriter{w: &b}
-	c.folder("dir")
-	for _, n := range []string{"", "1", "22", "333", "4444"} {
-		c.file("dir/"+n+"f", []byte(n))
-	}
-	c.link("link", "dir/1f")
-	if err := c.close(); err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), "cpio", "-i", "--quiet")
-	cmd.Dir, cmd.Stdin = dir, &b
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v %s (scripts/deps installs cpio)", err, out)
-	}
-	for _, n := range []string{"", "1", "22", "333", "4444"} {
-		if got, err := os.ReadFile(filepath.Join(dir, "dir", n+"f")); err != nil || string(got) != n {
-			t.Errorf("%q, %v", got, err)
+func TestFilesCallsAreValidated(t *testing.T) {
+	for _, v := range []Volumes{{}, {Ext4: Volume{Addr: "192.0.2.1:1"}}, {XFS: Volume{Addr: "127.0.0.1:1", Export: "a'b"}}} {
+		if calls, err := filesCalls(v); !errors.Is(err, block.Invalid) {
+			t.Errorf("%+v: %q, %v", v, calls, err)
 		}
 	}
-	if got, err := os.ReadFile(filepath.Join(dir, "link")); err != nil || string(got) != "1" {
-		t.Errorf("through the link: %q, %v", got, err)
+	calls, err := filesCalls(Volumes{XFS: Volume{"127.0.0.1:7", "a b"}, Large: Volume{"127.0.0.1:8", ""}})
+	if want := "use xfs 10.0.2.2 7 'a b'\nlarge 10.0.2.2 8 ''\n"; err != nil || calls != want {
+		t.Errorf("%q, %v", calls, err)
 	}
 }

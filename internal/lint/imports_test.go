@@ -35,7 +35,7 @@ func (l listed) path() string {
 
 func goList(t *testing.T) []listed {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "go", "list", "-e",
+	cmd := exec.CommandContext(t.Context(), "go", "list", "-e", "-tags=system,soak",
 		"-json=ImportPath,Name,Imports,TestImports,XTestImports", "./...")
 	cmd.Dir = root
 	var stderr bytes.Buffer

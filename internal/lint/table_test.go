@@ -84,7 +84,7 @@ var table = map[string]place{
 		why: "a disk in memory that can crash"},
 	"internal/vfs/faultfs": {level: 0, may: []string{"internal/block", "internal/slab", "internal/vfs"}, noFiles: true,
 		why: "a disk that fails by rule"},
-	"internal/vfs/vfstest": {level: 0, may: []string{"internal/block", "internal/vfs", "internal/vfs/memfs"},
+	"internal/vfs/vfstest": {level: 0, may: []string{"internal/block", "internal/testutil", "internal/vfs", "internal/vfs/memfs"},
 		why: "runs a test on each kind of disk"},
 	"internal/timerslack": {level: 0, may: []string{"internal/block"}, third: []string{unixPath},
 		why: "the kernel's slack with timers is set before anything else runs"},

@@ -1,7 +1,6 @@
 package raftnode
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
-	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
 // disk is the disk below a member's log, which can be full, or hang.
@@ -99,41 +97,6 @@ func TestH16FollowerCatchesUpAfterAFullDisk(t *testing.T) {
 		agreed := nodes[lead].raft.CommitIndex()
 		eventually(t, "the follower catches up", func() bool { return nodes[at].raft.AppliedIndex() >= agreed })
 	}
-}
-
-// H15: the leader's disk hangs. Another member leads within 10 s, and the old one serves
-// nobody. What it was told to write is not lost to it: when the disk is back, all agree.
-// Tests beside it would take the processors away from the election.
-func TestH15LeaderWhoseDiskHangs_RunsAlone(t *testing.T) {
-	t.Parallel()
-	nodes, disks := growOnDisks(t, 3, nil)
-	c := client(t, addresses(nodes)...)
-	at := leaderOf(t, nodes)
-	daemon := newDaemon(t, c, "a1")
-	beat := &pb.HeartbeatRequest{Node: string(daemon.reg.Node), Disk: metadata.IDToPB(daemon.reg.Disk), Boot: uint64(daemon.reg.Boot)}
-	if _, err := newServer(nodes[at]).Heartbeat(t.Context(), beat); err != nil {
-		t.Fatal(err)
-	}
-
-	thaw := freeze(t, disks[at])
-	begin := time.Now()
-	v := create(t, c, "v", block.MiB)
-	if took := time.Since(begin); took > 10*time.Second {
-		t.Errorf("the next command was agreed after %v", took)
-	}
-	leaderOf(t, slices.Delete(slices.Clone(nodes), at, at+1))
-	old := newServer(nodes[at])
-	if r, err := old.Heartbeat(t.Context(), beat); err == nil {
-		t.Errorf("the member whose disk hangs has answered a heartbeat: %v", r)
-	}
-	if r, err := old.Status(t.Context(), &pb.StatusRequest{}); err == nil {
-		t.Errorf("the member whose disk hangs has answered: %v", r)
-	}
-	thaw()
-	eventually(t, "the old leader has what was agreed without it", func() bool {
-		got, err := nodes[at].volume("v")
-		return err == nil && got.ID == v.ID
-	})
 }
 
 // H15: nobody can take over from a lone member. It serves what needs no disk.

@@ -1,3 +1,5 @@
+//go:build system && !race
+
 package raftnode
 
 import (
@@ -85,7 +87,7 @@ func TestD8MembersComeBackFromThePast_RunsAlone(t *testing.T) {
 	m := &model{t: t, rand: rand.New(rand.NewPCG(seed, 0))}
 	defer func() {
 		if t.Failed() {
-			t.Logf("repeat: go test ./metadata/raftnode -run %s -members.seed %d\n%s", t.Name(), seed, strings.Join(m.plan, "\n"))
+			t.Logf("repeat: go test -tags system ./metadata/raftnode -run %s -members.seed %d\n%s", t.Name(), seed, strings.Join(m.plan, "\n"))
 		}
 	}()
 	m.begin()

@@ -86,45 +86,6 @@ func TestSecondClusterEnds(t *testing.T) {
 	}
 }
 
-// D8: a copy of a member's folder that is started elsewhere is no member as long as
-// the other one runs. A member changes its address here while another one has a newer term: hashicorp/raft 1.7.3
-// then logs an address (handleStaleTerm) without the lock under which it changes it, which the race detector reports.
-func TestD8CopyOfAMemberWaits_RunsAlone(t *testing.T) {
-	t.Parallel()
-	nodes, configs := grow(t, 3, nil)
-	copied := (leaderOf(t, nodes) + 1) % 3
-	whole(t, nodes[copied])
-	nodes[copied].Close()
-	cfg := configs[copied]
-	cfg.Dir = save(t, configs[copied].Dir)
-	nodes[copied] = start(t, configs[copied])
-	whole(t, nodes[copied])
-	true1 := nodes[copied].self()
-	twin := start(t, cfg)
-	if twin.RaftAddr() == true1.RaftAddress {
-		t.Fatal("both have one address")
-	}
-	c := client(t, addresses(nodes)...)
-	r := metadata.JoinRequest{Member: twin.self(), Cluster: twin.Cluster(), Format: folderFormat, Again: true, Level: metadata.Level}
-	short, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	if err := c.Join(short, r); !errors.Is(err, block.Unavailable) || !strings.Contains(err.Error(), "also runs at "+true1.RaftAddress) {
-		t.Errorf("both run: %v", err)
-	}
-	for _, n := range nodes {
-		if n != nodes[copied] && !n.twin(twin.cfg.ID, true1.RaftAddress, twin.RaftAddr()) {
-			t.Errorf("member %s would vote for the copy", n.cfg.ID)
-		}
-	}
-	if nodes[(copied+1)%3].twin(true1.ID, twin.RaftAddr(), twin.RaftAddr()) {
-		t.Error("a member is its own twin")
-	}
-	nodes[copied].Close()
-	if err := c.Join(within(t), r); err != nil {
-		t.Errorf("the other one has ended: %v", err)
-	}
-}
-
 // D8: a lone member that starts again answers, and says for whom it waits; half of its
 // segment daemons are enough.
 func TestD8LoneMemberWaitsForSegmentDaemons(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
 )
@@ -17,7 +18,7 @@ import (
 // is sparse: it takes what is written.
 const sharedSize = 4 * block.GiB
 
-// Each runs a test on each kind of disk, in an empty folder.
+// Each runs a test in an empty directory in memory and, with the build tag system, on ext4.
 func Each(t *testing.T, run func(t *testing.T, fs vfs.FS, dir string)) {
 	t.Run("memfs", func(t *testing.T) {
 		fs := memfs.New(0)
@@ -26,7 +27,9 @@ func Each(t *testing.T, run func(t *testing.T, fs vfs.FS, dir string)) {
 		}
 		run(t, fs, "/dir")
 	})
-	t.Run("ext4", func(t *testing.T) { run(t, vfs.OS(), SharedExt4(t)) })
+	if testutil.System {
+		t.Run("ext4", func(t *testing.T) { run(t, vfs.OS(), SharedExt4(t)) })
+	}
 }
 
 // SharedExt4 is an empty folder on the ext4 of this test process, removed with

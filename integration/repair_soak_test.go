@@ -1,0 +1,107 @@
+//go:build soak
+
+package integration
+
+import (
+	"bytes"
+	"flag"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sextantdisk/sextant/integration/cluster"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+var (
+	silentFor = flag.Duration("silent.for", 8*time.Second, "how long five of nine nodes are silent in TestH6FiveOfNineSilent")
+	idleSize  = flag.Int("idle.size", 64, "MiB of the volume that nobody uses in TestH2ClientMeetsAKeeper")
+	idleJudge = flag.Bool("idle.judge", false, "TestH2ClientMeetsAKeeper fails when the client waits for longer than 0.5 s")
+)
+
+// firstWriteMax is how long a client may wait that comes while copies of its volume are made anew.
+const firstWriteMax = 500 * time.Millisecond
+
+// TestH6FiveOfNineSilent: five of nine machines die at once, and stay away for longer than a lost node
+// may. That has one cause, so no copy is made anew; status says so, and all goes on when they are back.
+func TestH6FiveOfNineSilent(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Segments: 9, Machines: true, Extra: rollingLogs()})
+	sextant, client := operator(t, c)
+	sextant("cluster", "set", "repair-after=5s")
+	mustCreate(t, c, "v")
+	data := bytes.Repeat([]byte("before"), int(block.MiB))[:block.MiB]
+	conn := dial(t, c.URI(0, "v"))
+	for group := range block.Offset(4) {
+		if err := conn.Write(data, group*block.Offset(16*block.MiB)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	before := copies(t, client)
+	for _, d := range c.Segments[:5] { // two of each of two zones, one of the third
+		d.Kill()
+	}
+	killed := time.Now()
+	await(t, time.Minute, "said why nothing is moved", func() bool {
+		st, err := client.Status(t.Context())
+		return err == nil && slices.ContainsFunc(st.Problems, func(p metadata.Problem) bool {
+			return strings.Contains(p.Do, "5 of 9 machines") && strings.Contains(p.Do, "one cause")
+		})
+	})
+	await(t, *silentFor+time.Minute, "over", func() bool {
+		if now := copies(t, client); !slices.Equal(now, before) {
+			t.Fatalf("after %v copies are made anew:\nbefore %v\nnow    %v", time.Since(killed), before, now)
+		}
+		return time.Since(killed) > *silentFor
+	})
+	for _, d := range c.Segments[:5] {
+		if err := d.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	sextant("status", "--wait", "healthy", "--timeout", "2m")
+	if now := copies(t, client); !slices.Equal(now, before) {
+		t.Errorf("copies were made anew when the nodes had come back:\nbefore %v\nnow    %v", before, now)
+	}
+	got := make([]byte, len(data))
+	if err := redial(t, c.URI(0, "v")).Read(got, 0); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("what was written before is not there: %v", err)
+	}
+	t.Logf("5 of 9 nodes were silent for %v: no copy was made anew", time.Since(killed).Round(time.Second))
+}
+
+// TestH2ClientMeetsAKeeper: a node dies whose volume nobody uses. A segment daemon has its copies made
+// anew; a client that comes in the middle of that writes at once, and the rest goes on.
+func TestH2ClientMeetsAKeeper(t *testing.T) {
+	t.Parallel()
+	size := block.ByteCount(*idleSize) * block.MiB
+	c := cluster.Start(t, cluster.Options{Segments: 9, Machines: true, Extra: rollingLogs()})
+	sextant, client := operator(t, c)
+	mustCreateSized(t, c, "v", size.String(), (size / 8).String())
+	tool(t, "libnbd-bin", "nbdcopy", "--flush", randomFile(t, size, 3), c.URI(0, "v"))
+	await(t, time.Minute, "closed", func() bool {
+		v, err := client.Volume(t.Context(), "v")
+		return err == nil && v.State == metadata.Closed
+	})
+	sextant("cluster", "set", "repair-after=5s")
+	lost := nodeAt(t, client, c.Segments[0].Addr("listen"))
+	missing, killed := on(t, client, lost), time.Now()
+	c.Segments[0].Kill()
+	await(t, 2*time.Minute, "in the middle of making copies", func() bool {
+		pgs, err := client.AllPGs(t.Context(), "v", 0)
+		return err == nil && slices.ContainsFunc(pgs, func(pg metadata.PGConfig) bool { return len(pg.Segments) > 6 })
+	})
+	began := time.Now()
+	if err := dial(t, c.URI(0, "v")).Write(make([]byte, block.Size), 0); err != nil {
+		t.Fatal(err)
+	}
+	first := time.Since(began)
+	await(t, 5*time.Minute, "rid of the lost node", func() bool { return on(t, client, lost) == 0 })
+	t.Logf("%d copies of a volume that nobody used were made anew in %v, 5s of silence included; a client that came in the middle had its first write after %v",
+		missing, time.Since(killed).Round(100*time.Millisecond), first.Round(time.Millisecond))
+	if *idleJudge && first > firstWriteMax {
+		t.Errorf("that is longer than %v", firstWriteMax)
+	}
+}
