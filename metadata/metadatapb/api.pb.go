@@ -6588,6 +6588,7 @@ type RenewLeaseReply struct {
 	Wanted        bool            `protobuf:"varint,11,opt,name=wanted,proto3" json:"wanted,omitempty"`      // somebody waits for the volume: a gateway that serves nobody gives it up
 	Keys          uint32          `protobuf:"varint,40,opt,name=keys,proto3" json:"keys,omitempty"`          // the revision of the volume's keys; 0: it is not encrypted
 	Roll          *Roll           `protobuf:"bytes,50,opt,name=roll,proto3" json:"roll,omitempty"`           // sent with access, from level 7 on
+	Misplaced     []*PGMembership `protobuf:"bytes,60,rep,name=misplaced,proto3" json:"misplaced,omitempty"` // new groups that cannot open where they are, and could elsewhere (L6)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6709,6 +6710,13 @@ func (x *RenewLeaseReply) GetKeys() uint32 {
 func (x *RenewLeaseReply) GetRoll() *Roll {
 	if x != nil {
 		return x.Roll
+	}
+	return nil
+}
+
+func (x *RenewLeaseReply) GetMisplaced() []*PGMembership {
+	if x != nil {
+		return x.Misplaced
 	}
 	return nil
 }
@@ -7160,10 +7168,13 @@ func (x *PG) GetGivenUp() uint32 {
 }
 
 type EnsurePGRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        []byte                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Pg            uint32                 `protobuf:"varint,3,opt,name=pg,proto3" json:"pg,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume []byte                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Epoch  uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Pg     uint32                 `protobuf:"varint,3,opt,name=pg,proto3" json:"pg,omitempty"`
+	// If not 0: the caller has never opened the group, and will not do so at this membership epoch. The group is
+	// placed again (L6).
+	Abandons      uint32 `protobuf:"varint,4,opt,name=abandons,proto3" json:"abandons,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7215,6 +7226,13 @@ func (x *EnsurePGRequest) GetEpoch() uint32 {
 func (x *EnsurePGRequest) GetPg() uint32 {
 	if x != nil {
 		return x.Pg
+	}
+	return 0
+}
+
+func (x *EnsurePGRequest) GetAbandons() uint32 {
+	if x != nil {
+		return x.Abandons
 	}
 	return 0
 }
@@ -10407,7 +10425,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x1e\n" +
 	"\n" +
 	"membership\x18\x02 \x01(\rR\n" +
-	"membership\"\x9e\x03\n" +
+	"membership\"\xdf\x03\n" +
 	"\x0fRenewLeaseReply\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\x04R\x04size\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12=\n" +
@@ -10422,7 +10440,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	" \x01(\v2\x1b.sextant.metadata.v1.AccessR\x06access\x12\x16\n" +
 	"\x06wanted\x18\v \x01(\bR\x06wanted\x12\x12\n" +
 	"\x04keys\x18( \x01(\rR\x04keys\x12-\n" +
-	"\x04roll\x182 \x01(\v2\x19.sextant.metadata.v1.RollR\x04roll\"T\n" +
+	"\x04roll\x182 \x01(\v2\x19.sextant.metadata.v1.RollR\x04roll\x12?\n" +
+	"\tmisplaced\x18< \x03(\v2!.sextant.metadata.v1.PGMembershipR\tmisplaced\"T\n" +
 	"\x12RenewLeasesRequest\x12>\n" +
 	"\x06leases\x18\x01 \x03(\v2&.sextant.metadata.v1.RenewLeaseRequestR\x06leases\"M\n" +
 	"\x10RenewLeasesReply\x129\n" +
@@ -10455,11 +10474,12 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x04sets\x18\x05 \x03(\v2\x1e.sextant.metadata.v1.QuorumSetR\x04sets\x12\x1a\n" +
 	"\bdeparted\x18\x06 \x01(\rR\bdeparted\x12\x18\n" +
 	"\areached\x18\a \x01(\x04R\areached\x12\x19\n" +
-	"\bgiven_up\x18\b \x01(\rR\agivenUp\"O\n" +
+	"\bgiven_up\x18\b \x01(\rR\agivenUp\"k\n" +
 	"\x0fEnsurePGRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x0e\n" +
-	"\x02pg\x18\x03 \x01(\rR\x02pg\"h\n" +
+	"\x02pg\x18\x03 \x01(\rR\x02pg\x12\x1a\n" +
+	"\babandons\x18\x04 \x01(\rR\babandons\"h\n" +
 	"\x0eListPGsRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x12\n" +
@@ -10973,154 +10993,155 @@ var file_metadata_metadatapb_api_proto_depIdxs = []int32{
 	92,  // 55: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
 	40,  // 56: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
 	144, // 57: sextant.metadata.v1.RenewLeaseReply.roll:type_name -> sextant.metadata.v1.Roll
-	87,  // 58: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
-	96,  // 59: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
-	93,  // 60: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
-	0,   // 61: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
-	98,  // 62: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
-	99,  // 63: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
-	97,  // 64: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
-	100, // 65: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
-	111, // 66: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 67: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
-	111, // 68: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 69: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
-	122, // 70: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
-	124, // 71: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
-	129, // 72: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
-	130, // 73: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
-	39,  // 74: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
-	86,  // 75: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	146, // 76: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
-	139, // 77: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
-	138, // 78: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
-	137, // 79: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
-	15,  // 80: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
-	110, // 81: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
-	28,  // 82: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
-	134, // 83: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
-	140, // 84: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
-	133, // 85: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
-	5,   // 86: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
-	133, // 87: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
-	75,  // 88: sextant.metadata.v1.Roll.attached:type_name -> sextant.metadata.v1.Attachment
-	12,  // 89: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
-	16,  // 90: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
-	29,  // 91: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
-	31,  // 92: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
-	33,  // 93: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
-	35,  // 94: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
-	37,  // 95: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
-	24,  // 96: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
-	45,  // 97: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
-	47,  // 98: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
-	49,  // 99: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
-	50,  // 100: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
-	51,  // 101: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
-	54,  // 102: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
-	55,  // 103: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
-	56,  // 104: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
-	53,  // 105: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
-	57,  // 106: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
-	59,  // 107: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
-	60,  // 108: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
-	63,  // 109: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
-	65,  // 110: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
-	67,  // 111: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
-	69,  // 112: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
-	73,  // 113: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
-	78,  // 114: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
-	84,  // 115: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
-	80,  // 116: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
-	82,  // 117: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
-	76,  // 118: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
-	87,  // 119: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
-	94,  // 120: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
-	71,  // 121: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
-	101, // 122: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
-	102, // 123: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
-	104, // 124: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
-	105, // 125: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
-	106, // 126: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
-	107, // 127: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 128: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 129: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
-	108, // 130: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
-	141, // 131: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
-	135, // 132: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
-	131, // 133: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
-	112, // 134: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
-	114, // 135: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
-	116, // 136: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
-	118, // 137: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
-	120, // 138: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
-	123, // 139: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
-	125, // 140: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
-	127, // 141: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
-	7,   // 142: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
-	9,   // 143: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
-	4,   // 144: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
-	13,  // 145: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
-	21,  // 146: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
-	30,  // 147: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
-	32,  // 148: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
-	34,  // 149: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
-	36,  // 150: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
-	38,  // 151: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
-	25,  // 152: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
-	46,  // 153: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
-	48,  // 154: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
-	46,  // 155: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 156: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
-	52,  // 157: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
-	46,  // 158: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 159: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 160: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 161: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 162: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
-	61,  // 163: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
-	61,  // 164: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
-	64,  // 165: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
-	66,  // 166: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
-	68,  // 167: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
-	70,  // 168: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
-	74,  // 169: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
-	79,  // 170: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
-	85,  // 171: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
-	81,  // 172: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
-	83,  // 173: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
-	77,  // 174: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
-	93,  // 175: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
-	95,  // 176: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
-	72,  // 177: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
-	103, // 178: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
-	103, // 179: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
-	103, // 180: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
-	103, // 181: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 182: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 183: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
-	103, // 184: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
-	103, // 185: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
-	109, // 186: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
-	142, // 187: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
-	136, // 188: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
-	132, // 189: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
-	113, // 190: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
-	115, // 191: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
-	117, // 192: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
-	119, // 193: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
-	121, // 194: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	121, // 195: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	126, // 196: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
-	128, // 197: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
-	8,   // 198: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
-	10,  // 199: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
-	4,   // 200: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
-	145, // [145:201] is the sub-list for method output_type
-	89,  // [89:145] is the sub-list for method input_type
-	89,  // [89:89] is the sub-list for extension type_name
-	89,  // [89:89] is the sub-list for extension extendee
-	0,   // [0:89] is the sub-list for field type_name
+	92,  // 58: sextant.metadata.v1.RenewLeaseReply.misplaced:type_name -> sextant.metadata.v1.PGMembership
+	87,  // 59: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
+	96,  // 60: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
+	93,  // 61: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
+	0,   // 62: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
+	98,  // 63: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
+	99,  // 64: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
+	97,  // 65: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
+	100, // 66: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
+	111, // 67: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 68: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
+	111, // 69: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
+	110, // 70: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
+	122, // 71: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
+	124, // 72: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
+	129, // 73: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
+	130, // 74: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
+	39,  // 75: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
+	86,  // 76: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	146, // 77: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
+	139, // 78: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
+	138, // 79: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
+	137, // 80: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
+	15,  // 81: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
+	110, // 82: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
+	28,  // 83: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
+	134, // 84: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
+	140, // 85: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
+	133, // 86: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
+	5,   // 87: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
+	133, // 88: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
+	75,  // 89: sextant.metadata.v1.Roll.attached:type_name -> sextant.metadata.v1.Attachment
+	12,  // 90: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
+	16,  // 91: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
+	29,  // 92: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
+	31,  // 93: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
+	33,  // 94: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
+	35,  // 95: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
+	37,  // 96: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
+	24,  // 97: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
+	45,  // 98: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
+	47,  // 99: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
+	49,  // 100: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
+	50,  // 101: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
+	51,  // 102: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
+	54,  // 103: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
+	55,  // 104: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
+	56,  // 105: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
+	53,  // 106: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
+	57,  // 107: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
+	59,  // 108: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
+	60,  // 109: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
+	63,  // 110: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
+	65,  // 111: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
+	67,  // 112: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
+	69,  // 113: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
+	73,  // 114: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
+	78,  // 115: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
+	84,  // 116: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
+	80,  // 117: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
+	82,  // 118: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
+	76,  // 119: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
+	87,  // 120: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
+	94,  // 121: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
+	71,  // 122: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
+	101, // 123: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
+	102, // 124: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
+	104, // 125: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
+	105, // 126: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
+	106, // 127: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
+	107, // 128: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 129: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
+	107, // 130: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
+	108, // 131: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
+	141, // 132: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
+	135, // 133: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
+	131, // 134: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
+	112, // 135: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
+	114, // 136: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
+	116, // 137: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
+	118, // 138: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
+	120, // 139: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
+	123, // 140: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
+	125, // 141: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
+	127, // 142: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
+	7,   // 143: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
+	9,   // 144: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
+	4,   // 145: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
+	13,  // 146: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
+	21,  // 147: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
+	30,  // 148: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
+	32,  // 149: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
+	34,  // 150: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
+	36,  // 151: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
+	38,  // 152: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
+	25,  // 153: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
+	46,  // 154: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
+	48,  // 155: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
+	46,  // 156: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 157: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
+	52,  // 158: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
+	46,  // 159: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 160: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 161: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 162: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
+	46,  // 163: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
+	61,  // 164: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
+	61,  // 165: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
+	64,  // 166: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
+	66,  // 167: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
+	68,  // 168: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
+	70,  // 169: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
+	74,  // 170: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
+	79,  // 171: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
+	85,  // 172: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
+	81,  // 173: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
+	83,  // 174: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
+	77,  // 175: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
+	93,  // 176: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
+	95,  // 177: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
+	72,  // 178: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
+	103, // 179: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
+	103, // 180: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
+	103, // 181: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
+	103, // 182: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 183: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
+	103, // 184: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
+	103, // 185: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
+	103, // 186: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
+	109, // 187: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
+	142, // 188: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
+	136, // 189: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
+	132, // 190: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
+	113, // 191: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
+	115, // 192: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
+	117, // 193: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
+	119, // 194: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
+	121, // 195: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	121, // 196: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	126, // 197: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
+	128, // 198: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
+	8,   // 199: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
+	10,  // 200: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
+	4,   // 201: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
+	146, // [146:202] is the sub-list for method output_type
+	90,  // [90:146] is the sub-list for method input_type
+	90,  // [90:90] is the sub-list for extension type_name
+	90,  // [90:90] is the sub-list for extension extendee
+	0,   // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_metadata_metadatapb_api_proto_init() }
