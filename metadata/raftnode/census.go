@@ -186,7 +186,7 @@ func (c *census) done(s *state.State) (ended bool, waits string, err error) {
 		return false, "", c.mu.err
 	}
 	if !c.lists {
-		ended, waits = c.halfLocked(s)
+		ended, waits = c.witnessedLocked(s)
 		return ended, waits, nil
 	}
 	var who []string
@@ -211,22 +211,24 @@ func (c *census) done(s *state.State) (ended bool, waits string, err error) {
 	return time.Since(c.mu.news) >= censusQuiet, "somebody new has called", nil
 }
 
-// halfLocked reports whether half of the active nodes have called, which is enough to know
-// how far the log was agreed (see door), and nobody new has for a while.
-func (c *census) halfLocked(s *state.State) (ended bool, waits string) {
-	called, active := 0, 0
+// witnessedLocked reports whether enough active nodes have called to know how far the log
+// was agreed (see door), and nobody new has for a while.
+func (c *census) witnessedLocked(s *state.State) (ended bool, waits string) {
+	var active []*witness
+	called := 0
 	for _, n := range s.Nodes() {
 		if n.State != metadata.NodeActive || c.mu.put.Lost(n.ID) {
 			continue
 		}
-		active++
-		if _, has := c.mu.silent[n.ID]; has {
+		_, has := c.mu.silent[n.ID]
+		active = append(active, &witness{id: n.ID, zone: n.Zone, called: has})
+		if has {
 			called++
 		}
 	}
-	if active == 0 {
+	if len(active) == 0 {
 		return true, ""
 	}
-	waits = fmt.Sprintf("%d of %d segment daemons have called, %d must: start them", called, active, (active+1)/2)
-	return 2*called >= active && time.Since(c.mu.news) >= censusQuiet, waits
+	waits = fmt.Sprintf("%d of %d segment daemons have called, %d must: start them", called, len(active), (len(active)+1)/2)
+	return enoughWitnesses(active) && time.Since(c.mu.news) >= censusQuiet, waits
 }

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -20,8 +21,8 @@ import (
 // enough:
 //
 //   - a leader has brought this member up to date since the start; or
-//   - half of the active segment daemons that the folder lists have called, each
-//     with the highest position that it has seen agreed; or
+//   - enough of the active segment daemons that the folder lists have called (see
+//     enoughWitnesses), each with the highest position that it has seen agreed; or
 //   - all other members tell where their logs end, and nobody has more.
 //
 // Then this member has heard of whatever was agreed with its help: somebody was told
@@ -68,7 +69,26 @@ type recollection struct {
 
 type witness struct {
 	id     block.NodeID
+	zone   block.Zone
 	called bool // since the start
+}
+
+// enoughWitnesses reports whether the segment daemons that have called speak for the cluster:
+// half of them, or daemons in two zones while no more is missing than one zone and one daemon.
+// That is the loss which volumes survive, and the lost zone may have most of the disks.
+func enoughWitnesses(all []*witness) bool {
+	called, silent := make(map[block.Zone]bool), make(map[block.Zone]int)
+	missing, mostInZone := 0, 0
+	for _, w := range all {
+		if w.called {
+			called[w.zone] = true
+			continue
+		}
+		missing++
+		silent[w.zone]++
+		mostInZone = max(mostInZone, silent[w.zone])
+	}
+	return 2*missing <= len(all) || len(called) >= 2 && missing-mostInZone <= 1
 }
 
 type colleague struct {
@@ -95,7 +115,7 @@ func (d *door) shut(end metadata.Position) (why string) {
 		return ""
 	case d.mu.forgetful:
 		return fmt.Sprintf("this folder is new, or has lost its log: it takes everything from the other members, once they have a leader; if there are none, start the newest folder of any; if these are lost for good, start this one with --accept-older %v; delete nothing: all data is on the segment daemons", d.mu.floor)
-	case 2*d.mu.called >= len(d.mu.nodes):
+	case enoughWitnesses(slices.Collect(maps.Values(d.mu.nodes))):
 		return ""
 	}
 	return d.silentLocked(end)

@@ -24,7 +24,7 @@ func recall(self metadata.MemberID, logs raft.LogStore, snapshots raft.SnapshotS
 	f.view(func(s *state.State) {
 		for _, n := range s.Nodes() {
 			if n.State == metadata.NodeActive {
-				r.nodes[n.Disk] = &witness{id: n.ID}
+				r.nodes[n.Disk] = &witness{id: n.ID, zone: n.Zone}
 			}
 		}
 		r.members = s.Members()
