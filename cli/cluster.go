@@ -28,6 +28,15 @@ func clusterCommand() *cli.Command {
 		{Name: "set", Usage: "change settings of the cluster; 'sextant cluster show' lists them", ArgsUsage: "NAME=VALUE...", Flags: adminFlags(),
 			Action: admin([]string{"NAME=VALUE..."}, setSettings)},
 		pauseCommand(), rebalanceCommand(),
+		{Name: "remove-gateway", Usage: "remove a gateway that is down from the list in 'sextant status'", ArgsUsage: "ID", Flags: adminFlags(),
+			Description: "A gateway leaves the list by itself when it is stopped, when another one starts at its address, or after a day.",
+			Action: admin([]string{"ID"}, func(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+				if err := m.RemoveGateway(ctx, metadata.GatewayID(c.Args().First())); err != nil {
+					return err
+				}
+				did(c, "removed gateway %s", c.Args().First())
+				return nil
+			})},
 		{Name: "upgrade", Usage: "after an upgrade of all metadata members: go over to what is new now, not in an hour; there is no way back", Flags: adminFlags(),
 			Action: admin(nil, func(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 				level, err := m.Upgrade(ctx)

@@ -96,6 +96,7 @@ type gateway struct {
 	watch     *backupWatch
 	manager   *volume.Manager
 	server    *nbd.Server
+	reporter  gatewayReporter
 	listeners []net.Listener
 	failed    chan struct{}
 	failing   sync.Once
@@ -124,7 +125,8 @@ func startGateway(ctx context.Context, log *slog.Logger, client *metadata.Client
 	g.pool = newPool(client, info.Cluster, name, log)
 	plan := backupPlan(client, name)
 	g.archive = upload.New(upload.Config{Plan: plan, Clock: clock.Real(), Logger: log})
-	keys, described := unlocker(newKeyring(cfg.keys, log).unlock), strings.TrimSpace(cfg.description+" "+g.addr())
+	ring := newKeyring(cfg.keys, log)
+	keys, described := unlocker(ring.unlock), strings.TrimSpace(cfg.description+" "+g.addr())
 	g.manager = volume.NewManager(volume.Config{
 		Archive: g.archive, Origin: origins(log, keys), Pool: g.pool, Metadata: client, Gateway: name, Description: described,
 		Takeover: cfg.takeover, Hold: cfg.hold, Logger: log,
@@ -141,6 +143,12 @@ func startGateway(ctx context.Context, log *slog.Logger, client *metadata.Client
 	go (&tender{m: client, plan: plan, cluster: info.Cluster, manager: g.manager, archive: g.archive, log: log, seen: found, turns: newTurns()}).run(ctx)
 	g.watch = &backupWatch{m: client, plan: plan, cluster: info.Cluster, archive: g.archive, seen: found, log: log, lists: savedLists{volume: client.Volume}, as: metadata.BackupTrouble{Gateway: name, Description: described}}
 	go g.watch.run(ctx)
+	check := &keyCheck{keys: ring, gateway: name, volumes: client.Volumes, clock: clock.Real()}
+	g.reporter = gatewayReporter{client: client, id: name, address: g.addr(), log: log, notices: []func() []metadata.GatewayNotice{
+		check.notices,
+		func() []metadata.GatewayNotice { return certificateNotices(cfg.tls.notes(client.Peers())) },
+	}}
+	g.reporter.start(check.run)
 	for _, ln := range g.listeners {
 		go func() {
 			if err := g.server.Serve(descriptors.Guard(ln, descriptors.Clients, log)); err != nil {
@@ -230,6 +238,7 @@ func (g *gateway) close() {
 		_ = g.server.Close()
 	}
 	g.manager.Close()
+	g.reporter.stop()
 	g.pool.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()

@@ -26,6 +26,7 @@ var (
 var (
 	nodeUp         = newSeries(prometheus.GaugeValue, "node_up", "1 if a segment daemon is heard or in maintenance; shown by the member that serves.", "node", "zone")
 	memberUp       = newSeries(prometheus.GaugeValue, "metadata_member_up", "1 if a member of the metadata service answers; shown by the member that serves.", "member")
+	gatewayUp      = newSeries(prometheus.GaugeValue, "gateway_up", "1 if a listed gateway reports to the metadata service; shown by the member that serves.", "gateway")
 	problemCount   = newSeries(prometheus.GaugeValue, "problems", "Problems of which 'sextant status' tells, but for those of maintenance; shown by the member that serves.", "severe")
 	volumeReserve  = newSeries(prometheus.GaugeValue, "volume_reserve", "How many more copies of a volume's worst group may fail before its writes wait; below 0 they wait. Shown by the member that serves.", "volume")
 	volumeZone     = newSeries(prometheus.GaugeValue, "volume_reserve_after_zone", "What is left of volume_reserve if a whole zone fails; below 0 writes wait then. Shown by the member that serves.", "volume")
@@ -39,7 +40,7 @@ func metadataMetrics(m metrics, n *raftnode.Node) {
 	m.MustRegister(collector{
 		all: []series{
 			metadataLeader, metadataServing, metadataCommit, metadataApplied, metadataVoters, metadataAway, metadataWrite, metadataNodes, metadataUp,
-			metadataVolumes, metadataUsed, metadataGroups, nodeUp, memberUp, problemCount, volumeReserve, volumeZone, copiesLacking, repairLeft, withoutGateway,
+			metadataVolumes, metadataUsed, metadataGroups, nodeUp, memberUp, gatewayUp, problemCount, volumeReserve, volumeZone, copiesLacking, repairLeft, withoutGateway,
 		},
 		read: func(ch chan<- prometheus.Metric) { readMetadata(ch, n.Stats()) },
 	})
@@ -114,6 +115,9 @@ func readOverview(ch chan<- prometheus.Metric, o *raftnode.Overview) {
 	for name, s := range o.Standing {
 		volumeReserve.emit(ch, float64(s.Reserve), name)
 		volumeZone.emit(ch, float64(s.AfterZone), name)
+	}
+	for _, g := range o.Gateways {
+		gatewayUp.emit(ch, flag01(!g.Down), string(g.ID))
 	}
 	copiesLacking.emit(ch, float64(o.Lacking))
 	repairLeft.emit(ch, float64(o.RepairLeft))

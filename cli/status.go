@@ -27,7 +27,16 @@ type statusJSON struct {
 	Reduced   []reducedJSON   `json:"reduced"`
 	Damage    []damageJSON    `json:"damage"`
 	Problems  []problemJSON   `json:"problems"`
+	Warnings  []problemJSON   `json:"warnings"` // they leave the cluster healthy
+	Gateways  []gatewayJSON   `json:"gateways"`
 	Reserve   *reserveJSON    `json:"reserve"` // null: not known, or nothing was written
+}
+
+type gatewayJSON struct {
+	ID      string  `json:"id"`
+	Address string  `json:"address"`
+	Up      bool    `json:"up"`
+	Silent  float64 `json:"silent_seconds"`
 }
 
 // reserveJSON is what may fail before writes wait.
@@ -120,6 +129,7 @@ func toStatusJSON(st metadata.Status) statusJSON {
 	out := statusJSON{
 		Cluster: st.Cluster.String(), Level: st.Level, Healthy: len(st.Problems) == 0, Members: []conditionJSON{}, Nodes: []nodeJSON{}, Volumes: []volumeJSON{},
 		Unhealthy: []unhealthyJSON{}, Changes: []changeJSON{}, Reduced: []reducedJSON{}, Damage: []damageJSON{}, Problems: []problemJSON{},
+		Warnings: []problemJSON{}, Gateways: []gatewayJSON{},
 	}
 	for _, m := range st.Members {
 		out.Members = append(out.Members, toConditionJSON(m))
@@ -154,6 +164,12 @@ func toStatusJSON(st metadata.Status) statusJSON {
 	}
 	for i := range st.Problems {
 		out.Problems = append(out.Problems, toProblemJSON(&st.Problems[i]))
+	}
+	for i := range st.Warnings {
+		out.Warnings = append(out.Warnings, toProblemJSON(&st.Warnings[i]))
+	}
+	for _, g := range st.Gateways {
+		out.Gateways = append(out.Gateways, gatewayJSON{ID: string(g.ID), Address: g.Address, Up: !g.Down, Silent: g.Silent.Seconds()})
 	}
 	return out
 }
@@ -233,6 +249,24 @@ func memberTable(w *tabwriter.Writer, members []conditionJSON) {
 	}
 }
 
+func gatewayTable(w *tabwriter.Writer, gateways []gatewayJSON) {
+	if len(gateways) == 0 {
+		return
+	}
+	row(w)
+	row(w, "GATEWAY", "UP", "ADDRESS")
+	for _, g := range gateways {
+		row(w, g.ID, yesNo(g.Up), g.Address)
+	}
+}
+
+func problemLines(w *tabwriter.Writer, problems []problemJSON) {
+	for _, p := range problems {
+		row(w, "  "+p.Subject+": "+p.What)
+		row(w, "    -> "+p.Do)
+	}
+}
+
 // unhealthyShown bounds the copies that people are shown.
 const unhealthyShown = 20
 
@@ -241,18 +275,20 @@ func statusTable(w *tabwriter.Writer, st metadata.Status, j statusJSON) {
 		row(w, healthyLine)
 	} else {
 		row(w, block.Counted(len(j.Problems), "problem"))
-		for _, p := range j.Problems {
-			row(w, "  "+p.Subject+": "+p.What)
-			row(w, "    -> "+p.Do)
-		}
+		problemLines(w, j.Problems)
 	}
 	if text := metadata.ReserveText(&st); text != "" {
 		row(w, text)
+	}
+	if len(j.Warnings) > 0 {
+		row(w, block.Counted(len(j.Warnings), "warning"))
+		problemLines(w, j.Warnings)
 	}
 	row(w)
 	memberTable(w, j.Members)
 	row(w)
 	nodeTable(w, st.Nodes)
+	gatewayTable(w, j.Gateways)
 	row(w)
 	row(w, "VOLUME", "SIZE", "STATE", "EPOCH", "GROUPS", "USED", "GATEWAY")
 	for i, v := range j.Volumes {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/trust"
@@ -121,6 +123,16 @@ type method[Req, Reply any] func(pb.MetadataClient, context.Context, *Req, ...gr
 
 // call runs one method at the leader, wherever it is.
 func call[Req, Reply any](ctx context.Context, l *link, m method[Req, Reply], req *Req) (*Reply, error) {
+	return callLeader(ctx, l, func(ctx context.Context, conn grpc.ClientConnInterface) (*Reply, error) {
+		return m(pb.NewMetadataClient(conn), ctx, req)
+	})
+}
+
+// invocation makes one call of any service over a connection.
+type invocation[Reply any] func(context.Context, grpc.ClientConnInterface) (*Reply, error)
+
+// callLeader repeats an invocation until the leader has answered it.
+func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply]) (*Reply, error) {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, l.opts.Timeout)
@@ -131,7 +143,7 @@ func call[Req, Reply any](ctx context.Context, l *link, m method[Req, Reply], re
 		if err := l.meet(ctx); err != nil {
 			return nil, err
 		}
-		reply, err := callOnce(ctx, l, m, req)
+		reply, err := callOnce(ctx, l, invoke)
 		var redirect *Redirect
 		if err != nil && reason != "" && errors.Is(err, context.DeadlineExceeded) {
 			return nil, l.gaveUp(err, reason) // what came before tells more than "no answer in time"
@@ -165,34 +177,43 @@ func (l *link) gaveUp(cause error, reason string) error {
 
 // callOnce makes one attempt. An error that another attempt may cure is a
 // *Redirect; its Leader, if any, is where the next attempt goes.
-func callOnce[Req, Reply any](ctx context.Context, l *link, m method[Req, Reply], req *Req) (*Reply, error) {
-	addr, conn, err := l.pool.pick()
+func callOnce[Reply any](ctx context.Context, l *link, invoke invocation[Reply]) (*Reply, error) {
+	to, conn, err := l.pool.pick()
 	if err != nil {
 		return nil, err
 	}
 	attemptCtx, cancel := context.WithTimeout(ctx, l.opts.Attempt)
 	defer cancel()
 	began := time.Now()
-	reply, err := m(pb.NewMetadataClient(conn), attemptCtx, req)
+	reply, err := invoke(attemptCtx, conn)
 	if err == nil {
-		l.pool.works(addr)
+		l.pool.works(to)
 		l.seen.answered()
 		return reply, nil
+	}
+	if noConnection(err) {
+		l.pool.unreachable(to)
 	}
 	err = FromStatus(err)
 	// The member has the same deadline and may tell of it a moment before ours is there.
 	over := errors.Is(attemptCtx.Err(), context.DeadlineExceeded) || errors.Is(err, context.DeadlineExceeded) && endsBefore(attemptCtx, ctx)
 	if over && time.Since(began) >= min(l.opts.Attempt/2, silentAfter) {
-		l.pool.silent(addr) // though the caller has no time left: the next call goes elsewhere
+		l.pool.silent(to) // though the caller has no time left: the next call goes elsewhere
 	}
 	if ctx.Err() == nil && over {
-		err = &Redirect{Reason: addr + " did not answer in " + l.opts.Attempt.String()}
+		err = &Redirect{Reason: to.addr + " did not answer in " + l.opts.Attempt.String()}
 	}
 	var redirect *Redirect
 	if errors.As(err, &redirect) {
-		l.pool.fails(addr, redirect.Leader)
+		l.pool.fails(to, redirect.Leader)
 	}
 	return nil, err
+}
+
+// noConnection reports whether err comes from gRPC itself, and not from a member.
+func noConnection(err error) bool {
+	st, _ := status.FromError(err)
+	return st.Code() == codes.Unavailable && len(st.Details()) == 0
 }
 
 // endsBefore reports whether a has an earlier deadline than b.

@@ -139,6 +139,9 @@ type Status struct {
 	Volumes  []VolumeStatus
 	Damage   []Damage
 	Problems []Problem
+	// Warnings are worth an operator's attention, but leave the cluster healthy.
+	Warnings []Problem
+	Gateways []Gateway
 	Level    uint32 // agreed; 0: the leader is of before level 5
 	// MostMembers is how many members there were at most, as far as the leader knows.
 	// Clients are told in Problems.

@@ -61,10 +61,16 @@ func StatusToPB(s Status) *pb.StatusReply {
 		Damage: mapped(s.Damage, func(d Damage) *pb.DamageReport {
 			return &pb.DamageReport{Node: string(d.Node), Segment: reportToPB(d.Segment)}
 		}),
-		Problems: mapped(s.Problems, func(p Problem) *pb.Problem {
-			return &pb.Problem{Subject: p.Subject, What: p.What, Todo: p.Do, Severe: p.Severe, Planned: p.Planned, Aside: p.Aside}
-		}),
+		Problems: mapped(s.Problems, problemToPB), Warnings: mapped(s.Warnings, problemToPB), Gateways: mapped(s.Gateways, gatewayToPB),
 	}
+}
+
+func problemToPB(p Problem) *pb.Problem {
+	return &pb.Problem{Subject: p.Subject, What: p.What, Todo: p.Do, Severe: p.Severe, Planned: p.Planned, Aside: p.Aside}
+}
+
+func problemFromPB(p *pb.Problem) Problem {
+	return Problem{Subject: p.GetSubject(), What: p.GetWhat(), Do: p.GetTodo(), Severe: p.GetSevere(), Planned: p.GetPlanned(), Aside: p.GetAside()}
 }
 
 func statusFromPB(p *pb.StatusReply) (s Status, err error) {
@@ -85,9 +91,8 @@ func statusFromPB(p *pb.StatusReply) (s Status, err error) {
 		r, err := reportFromPB(p.GetSegment())
 		return Damage{Node: block.NodeID(p.GetNode()), Segment: r}, err
 	})
-	s.Problems = mapped(p.GetProblems(), func(p *pb.Problem) Problem {
-		return Problem{Subject: p.GetSubject(), What: p.GetWhat(), Do: p.GetTodo(), Severe: p.GetSevere(), Planned: p.GetPlanned(), Aside: p.GetAside()}
-	})
+	s.Problems, s.Warnings = mapped(p.GetProblems(), problemFromPB), mapped(p.GetWarnings(), problemFromPB)
+	s.Gateways = mapped(p.GetGateways(), gatewayFromPB)
 	return s, err
 }
 

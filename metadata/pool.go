@@ -1,12 +1,15 @@
 package metadata
 
 import (
+	"context"
+	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
@@ -26,11 +29,18 @@ type pool struct {
 		sync.Mutex
 		closed  bool
 		known   []string
-		current int // index into known of where calls go
-		conns   map[string]*grpc.ClientConn
+		current int    // index into known of where calls go
+		via     string // the member that relays them, or empty
+		conns   map[route]*grpc.ClientConn
 		hung    map[string]time.Time // when members have not answered, though they took the call
+		// cutOff has the members whose last direct call got no answer. If another member names
+		// one of them as its leader, the next call goes through that member (L14).
+		cutOff map[string]bool
 	}
 }
+
+// route is the way to the member at addr: through the member at via, or direct if that is empty.
+type route struct{ addr, via string }
 
 const (
 	// hungFor is for how long a member that hangs is asked after all others. Each question to it takes seconds,
@@ -38,6 +48,8 @@ const (
 	hungFor = 30 * time.Second
 	// forgotIn is how long others may go on to name it as their leader.
 	forgotIn = 3 * time.Second
+	// relayIdle is how long a relayed connection stays open without calls.
+	relayIdle = time.Minute
 )
 
 func newPool(addrs []string, known *seen, creds credentials.TransportCredentials) *pool {
@@ -48,20 +60,39 @@ func newPool(addrs []string, known *seen, creds credentials.TransportCredentials
 		}
 	}
 	p.seeds = len(p.mu.known)
-	p.mu.conns, p.mu.hung = make(map[string]*grpc.ClientConn), make(map[string]time.Time)
+	p.mu.conns, p.mu.hung, p.mu.cutOff = make(map[route]*grpc.ClientConn), make(map[string]time.Time), make(map[string]bool)
 	return p
 }
 
 // pick is the connection to where calls go now.
-func (p *pool) pick() (string, *grpc.ClientConn, error) {
+func (p *pool) pick() (route, *grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.closed {
-		return "", nil, block.Errorf(block.Closed, "the metadata client is closed")
+		return route{}, nil, block.Errorf(block.Closed, "the metadata client is closed")
 	}
-	addr := p.mu.known[p.mu.current]
-	conn, err := p.connLocked(addr)
-	return addr, conn, err
+	if addr := p.mu.known[p.mu.current]; p.mu.via != "" && p.directAgainLocked(addr) {
+		p.moveLocked(p.mu.current, "")
+	}
+	to := p.routeLocked()
+	conn, err := p.connLocked(to)
+	return to, conn, err
+}
+
+func (p *pool) routeLocked() route { return route{p.mu.known[p.mu.current], p.mu.via} }
+
+// moveLocked sends calls to a known member, through via unless that is empty.
+func (p *pool) moveLocked(member int, via string) { p.mu.current, p.mu.via = member, via }
+
+// directAgainLocked reports whether the direct connection to addr is up again. A connection
+// whose packets are dropped looks ready until its keepalive fails, which takes less than hungFor.
+func (p *pool) directAgainLocked(addr string) bool {
+	conn := p.mu.conns[route{addr: addr}]
+	if conn == nil || p.hungLocked(addr, hungFor) {
+		return false
+	}
+	conn.Connect()
+	return conn.GetState() == connectivity.Ready
 }
 
 // at is the connection to the member at addr.
@@ -71,47 +102,69 @@ func (p *pool) at(addr string) (*grpc.ClientConn, error) {
 	if p.mu.closed {
 		return nil, block.Errorf(block.Closed, "the metadata client is closed")
 	}
-	return p.connLocked(addr)
+	return p.connLocked(route{addr: addr})
 }
 
-func (p *pool) connLocked(addr string) (*grpc.ClientConn, error) {
-	if conn := p.mu.conns[addr]; conn != nil {
+func (p *pool) connLocked(to route) (*grpc.ClientConn, error) {
+	if conn := p.mu.conns[to]; conn != nil {
 		return conn, nil
 	}
-	conn, err := grpc.NewClient("passthrough:///"+addr,
+	var relayed []grpc.DialOption
+	if to.via != "" {
+		member, err := p.connLocked(route{addr: to.via})
+		if err != nil {
+			return nil, err
+		}
+		relayed = append(relayed, grpc.WithIdleTimeout(relayIdle), grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			return dialRelayed(ctx, member, to.addr)
+		}))
+	}
+	conn, err := grpc.NewClient("passthrough:///"+to.addr, append(relayed,
 		grpc.WithTransportCredentials(p.creds),
 		grpc.WithNoProxy(),
 		grpc.WithDisableServiceConfig(),
-		grpc.WithUnaryInterceptor(p.seen.intercept(addr)),
+		grpc.WithUnaryInterceptor(p.seen.intercept(to.addr)),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxReplyBytes), grpc.MaxCallSendMsgSize(MaxRequestBytes)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second, PermitWithoutStream: true}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
 			MinConnectTimeout: time.Second,
-		}))
+		}))...)
 	if err != nil {
-		return nil, block.Wrap(block.Invalid, err, "metadata address %q", addr)
+		return nil, block.Wrap(block.Invalid, err, "metadata address %q", to.addr)
 	}
-	p.mu.conns[addr] = conn
+	p.mu.conns[to] = conn
 	return conn, nil
 }
 
-// works notes that addr has answered: calls stay there.
-func (p *pool) works(addr string) {
+// works notes that a route has brought an answer: calls stay on it.
+func (p *pool) works(to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.mu.hung, addr)
-	if i := slices.Index(p.mu.known, addr); i >= 0 {
-		p.mu.current = i
+	if to.via != "" {
+		return // calls are on it already, or have left it for the direct route
+	}
+	delete(p.mu.hung, to.addr)
+	delete(p.mu.cutOff, to.addr)
+	if i := slices.Index(p.mu.known, to.addr); i >= 0 {
+		p.moveLocked(i, "")
 	}
 }
 
-// silent notes that addr has not answered, and has calls go elsewhere.
-func (p *pool) silent(addr string) {
+// unreachable notes that a route has no connection. Direct and relayed attempts take turns
+// until one works.
+func (p *pool) unreachable(to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.hung[addr] = time.Now()
-	if p.mu.known[p.mu.current] == addr {
+	p.mu.cutOff[to.addr] = to.via == ""
+}
+
+// silent notes that a call got no answer, and has calls go elsewhere.
+func (p *pool) silent(to route) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.hung[to.addr], p.mu.cutOff[to.addr] = time.Now(), to.via == ""
+	if p.routeLocked() == to {
 		p.nextLocked()
 	}
 }
@@ -126,27 +179,30 @@ func (p *pool) nextLocked() {
 	all := len(p.mu.known)
 	for i := 1; i <= all; i++ { // the last of them is the present one
 		if next := (p.mu.current + i) % all; !p.hungLocked(p.mu.known[next], hungFor) {
-			p.mu.current = next
+			p.moveLocked(next, "")
 			return
 		}
 	}
-	p.mu.current = (p.mu.current + 1) % all
+	p.moveLocked((p.mu.current+1)%all, "")
 }
 
-// fails notes that addr does not lead: calls go to leader if it is known, or
+// fails notes that a route leads to no leader: calls go to leader if it is known, or
 // else to the next member. If another call has moved on already, nothing
 // changes.
-func (p *pool) fails(addr, leader string) {
+func (p *pool) fails(to route, leader string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.closed || p.mu.known[p.mu.current] != addr {
-		return
-	}
-	if leader == "" || leader == addr || p.hungLocked(leader, forgotIn) {
+	switch {
+	case p.mu.closed || p.routeLocked() != to:
+	case leader == "" || leader == to.addr:
 		p.nextLocked()
-		return
+	case p.mu.cutOff[leader] && to.via == "":
+		p.moveLocked(p.learnLocked(leader), to.addr)
+	case p.hungLocked(leader, forgotIn):
+		p.nextLocked()
+	default:
+		p.moveLocked(p.learnLocked(leader), "")
 	}
-	p.mu.current = p.learnLocked(leader)
 }
 
 // learnLocked is the index of addr in known, where it is put if need be in
@@ -158,9 +214,12 @@ func (p *pool) learnLocked(addr string) int {
 	if len(p.mu.known) >= knownMax && p.seeds < len(p.mu.known) {
 		old := p.mu.known[p.seeds]
 		p.mu.known = slices.Delete(p.mu.known, p.seeds, p.seeds+1)
-		if conn := p.mu.conns[old]; conn != nil {
-			delete(p.mu.conns, old)
-			conn.Close()
+		delete(p.mu.cutOff, old)
+		for to, conn := range p.mu.conns {
+			if to.addr == old || to.via == old {
+				delete(p.mu.conns, to)
+				conn.Close()
+			}
 		}
 	}
 	if len(p.mu.known) >= knownMax {
@@ -180,8 +239,8 @@ func (p *pool) close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.closed = true
-	for addr, conn := range p.mu.conns {
-		delete(p.mu.conns, addr)
+	for to, conn := range p.mu.conns {
+		delete(p.mu.conns, to)
 		conn.Close() // its only error is that it was closed before
 	}
 	return nil

@@ -266,7 +266,7 @@ func (s *seen) answered() {
 func (l *link) LogEnd(ctx context.Context) (end Position, leads bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.opts.Attempt)
 	defer cancel()
-	addr, conn, err := l.pool.pick()
+	to, conn, err := l.pool.pick()
 	if err != nil {
 		return Position{}, false, err
 	}
@@ -276,7 +276,7 @@ func (l *link) LogEnd(ctx context.Context) (end Position, leads bool, err error)
 	}
 	h := HeadingOf(header)
 	if h.Cluster.IsZero() {
-		return Position{}, false, block.Errorf(block.Version, "the metadata member at %s does not tell where its log ends", addr)
+		return Position{}, false, block.Errorf(block.Version, "the metadata member at %s does not tell where its log ends", to.addr)
 	}
 	return h.End, h.Position != (Position{}), nil
 }

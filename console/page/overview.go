@@ -68,7 +68,7 @@ func (k *view) overview() any {
 // verdict is that of the whole cluster.
 func (k *view) verdict() verdict {
 	worst, clients, aside := well, false, true
-	for _, p := range k.Status.Problems {
+	for _, p := range slices.Concat(k.Status.Problems, k.Status.Warnings) {
 		aside = aside && p.Aside
 		kind, _, _ := strings.Cut(p.Subject, " ")
 		clients = clients || p.Severe && kind != "node" && kind != "member"

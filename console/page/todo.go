@@ -30,7 +30,7 @@ func moodOf(p metadata.Problem) mood {
 
 // problems are those about a subject, or all of them if that is empty.
 func (k *view) problems(subject string) (all []problem) {
-	for _, p := range k.Status.Problems {
+	for _, p := range slices.Concat(k.Status.Problems, k.Status.Warnings) {
 		if subject == "" || p.Subject == subject {
 			x := problem{Mood: moodOf(p), What: p.What, Do: p.Advice(), Old: k.old()}
 			if x.Old {

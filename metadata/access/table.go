@@ -86,6 +86,13 @@ var table = map[string][]trust.Role{
 	"Rebalance":    admins,
 }
 
+// otherServices has the roles for the calls of the other services, by full name.
+var otherServices = map[string][]trust.Role{
+	pb.Gateways_ReportGateway_FullMethodName: writers,
+	pb.Gateways_RemoveGateway_FullMethodName: admins,
+	pb.Relay_Relay_FullMethodName:            table["ClusterInfo"], // the leader checks the relayed calls (L14)
+}
+
 // health is what probes call; the zero service is for whoever has a certificate.
 const health = "/grpc.health.v1.Health/"
 
@@ -98,6 +105,8 @@ func Check(who trust.Name, method string, req any) error {
 	roles := admins // what else the port offers is for people who look into it
 	if service, call := path.Split(method); service == "/"+pb.Metadata_ServiceDesc.ServiceName+"/" {
 		roles = table[call]
+	} else if listed, ok := otherServices[method]; ok {
+		roles = listed
 	}
 	if open, ok := req.(*pb.OpenVolumeRequest); ok {
 		if roles = writers; open.GetKeeper() {
@@ -149,6 +158,8 @@ func claims(req any) []claim {
 			all[i] = claim{aGateway, l.GetGateway()}
 		}
 		return all
+	case *pb.ReportGatewayRequest:
+		return []claim{{aGateway, r.GetGateway()}}
 	case *pb.NoteBackupRequest:
 		return []claim{{aGateway, r.GetGateway()}}
 	}

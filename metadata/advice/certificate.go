@@ -1,14 +1,14 @@
 package advice
 
 import (
+	"time"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-const secondsADay = 24 * 60 * 60
-
 // certificates tells whom others will refuse soon, or be refused by, because a certificate expires (C4): members,
-// nodes, and gateways. Gateways that serve nothing now tell it in their logs only.
+// nodes, and gateways of older releases, which report it only with their volumes.
 func certificates(st metadata.Status) (all []metadata.Problem) {
 	add := func(subject string, days int) {
 		if days > 0 {
@@ -30,6 +30,9 @@ func certificates(st metadata.Status) (all []metadata.Problem) {
 		add("node "+string(n.ID), n.Certificate)
 	}
 	told := make(map[metadata.GatewayID]bool)
+	for _, g := range st.Gateways {
+		told[g.ID] = !g.Down // gatewayProblems covers it
+	}
 	for _, vs := range st.Volumes {
 		v := vs.Volume
 		left, ends := vs.Counters[metadata.CounterCertificate]
@@ -37,15 +40,7 @@ func certificates(st metadata.Status) (all []metadata.Problem) {
 			continue
 		}
 		told[v.Gateway] = true
-		when := "has expired"
-		if left > 0 {
-			when = "expires within " + block.Counted(int(left/secondsADay)+1, "day")
-		}
-		all = append(all, metadata.Problem{
-			Subject: "gateway " + string(v.Gateway), Aside: true,
-			What: "one of its certificates (" + v.Description + ") " + when,
-			Do:   "sextant cert renew, then copy it to where the log of the gateway says; no restart is needed",
-		})
+		all = append(all, gatewayCertificate(v.Gateway, v.Description, time.Duration(left)*time.Second))
 	}
 	return all
 }

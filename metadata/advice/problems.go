@@ -61,6 +61,7 @@ func problems(st metadata.Status, young bool) []metadata.Problem {
 	all = append(all, damageProblems(st)...)
 	all = append(all, slowDisks(st.Nodes)...)
 	all = append(all, certificates(st)...)
+	all = append(all, gatewayProblems(st.Gateways)...)
 	all = append(all, backups(st.Backups)...)
 	all = append(all, unstored(st.Backups)...)
 	all = append(all, emptied(st)...)

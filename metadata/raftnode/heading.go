@@ -42,7 +42,7 @@ func admit(ctx context.Context, method string, req any) (told metadata.Heading, 
 	return told, err
 }
 
-// interceptStream is intercept for what tools ask the port: the API itself has no streams.
+// interceptStream is intercept for streams: relayed connections, and what tools ask the port.
 func (n *Node) interceptStream(service any, s grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 	if _, err := access.Admit(s.Context(), info.FullMethod, nil); err != nil {
 		return metadata.ToStatus(err)

@@ -13,6 +13,7 @@ import (
 type Overview struct {
 	Problems, Severe int // that `sextant status` tells of; what comes of maintenance is left out
 	GatewaysGone     int // volumes that clients may miss
+	Gateways         []metadata.Gateway
 	// RepairLeft is an estimate of what is still to be copied.
 	RepairLeft block.ByteCount
 	Lacking    int // copies that are not complete
@@ -22,7 +23,7 @@ type Overview struct {
 
 // overview draws them from the whole status.
 func (k *knowledge) overview(st *metadata.Status) *Overview {
-	o := &Overview{RepairLeft: repairLeft(st), Standing: make(map[string]metadata.Standing, len(st.Volumes))}
+	o := &Overview{Gateways: st.Gateways, RepairLeft: repairLeft(st), Standing: make(map[string]metadata.Standing, len(st.Volumes))}
 	for _, p := range st.Problems {
 		switch {
 		case p.Planned:

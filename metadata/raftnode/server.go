@@ -69,6 +69,7 @@ func (n *Node) serve() {
 		grpc.WaitForHandlers(true),
 	)
 	pb.RegisterMetadataServer(n.grpc, newServer(n))
+	pb.RegisterGatewaysServer(n.grpc, &gatewayServer{node: n})
 	state := health.NewServer()
 	healthpb.RegisterHealthServer(n.grpc, state)
 	reflection.Register(n.grpc)

@@ -156,7 +156,8 @@ func (n *Node) status() metadata.Status {
 	})
 	st.Needed = n.needed(st.Nodes, st.Volumes)
 	n.judge(&st, missing, false)
-	st.Problems = advice.Problems(st, n.soft.young())
+	st.Gateways = n.gateways()
+	st.Problems, st.Warnings = advice.Problems(st, n.soft.young()), advice.Warnings(st)
 	shorten(st.Volumes) // problems are found in the whole
 	pulls := make(pulls)
 	for i := range st.Volumes {

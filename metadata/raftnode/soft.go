@@ -27,6 +27,7 @@ type soft struct {
 	notices  notices
 	backups  *backups
 	keyless  keyless
+	gateways gatewayReports
 
 	mu struct {
 		sync.Mutex
@@ -58,7 +59,7 @@ type heard struct {
 }
 
 func newSoft(c clock.Clock, t Timing, settings func() setting.Values) *soft {
-	s := &soft{clock: c, down: t.DownAfter, leaseFor: t.LeaseFor, settings: settings, notices: notices{clock: c}, backups: newBackups(c), keyless: keyless{clock: c}}
+	s := &soft{clock: c, down: t.DownAfter, leaseFor: t.LeaseFor, settings: settings, notices: notices{clock: c}, backups: newBackups(c), keyless: keyless{clock: c}, gateways: gatewayReports{clock: c}}
 	s.reset(0)
 	return s
 }
@@ -73,6 +74,7 @@ func (s *soft) downAfter() time.Duration {
 
 // reset forgets everything: a new term of leading begins.
 func (s *soft) reset(t term) {
+	s.gateways.reset()
 	s.placing.reset() // not under the lock, which a choice of nodes takes while it has that of placing
 	s.mu.Lock()
 	defer s.mu.Unlock()

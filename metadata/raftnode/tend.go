@@ -33,6 +33,9 @@ func (d *duties) tend(ctx context.Context) {
 		counted = d.countTime(ctx, counted)
 		d.growVolumes(ctx, grown)
 		d.noteEvents(ctx)
+		if err := d.saveGateways(ctx); err != nil && ctx.Err() == nil {
+			d.log.Warn("the list of gateways was not saved", "err", err)
+		}
 	})
 }
 

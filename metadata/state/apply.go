@@ -98,6 +98,8 @@ func (s *State) dispatch(c *pb.Command) Result {
 		return Result{}
 	case *pb.Command_SetSettings:
 		return Result{Err: s.setSettings(b.SetSettings)}
+	case *pb.Command_SetGateways:
+		return Result{Err: s.setGateways(b.SetGateways)}
 	case *pb.Command_SetQuota:
 		return Result{Err: s.setQuota(b.SetQuota)}
 	case *pb.Command_Pause:

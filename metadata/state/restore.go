@@ -141,6 +141,8 @@ func (l *loader) load(r *pb.SnapshotRecord) error {
 		return l.volume(b.Volume)
 	case *pb.SnapshotRecord_Settings:
 		return l.s.setSettings(b.Settings)
+	case *pb.SnapshotRecord_Gateways:
+		return l.s.setGateways(b.Gateways)
 	case *pb.SnapshotRecord_Quota:
 		return l.s.setQuota(b.Quota)
 	case *pb.SnapshotRecord_Events:

@@ -26,7 +26,7 @@ import (
 //	              it was written, and from there on is the truth
 //	        8  n  protobuf SnapshotRecord
 //
-// The records are one header; the members by id; the settings; the quotas; the events; the nodes by number; then
+// The records are one header; the members by id; the settings; the quotas; the gateways; the events; the nodes by number; then
 // for each volume, by id, its own record, with the first departedPerRecord segments that
 // have departed, and more of them in records of their own; then its groups by index, up
 // to groupsPerRecord in each record. SnapshotEnd counts the records, so that a
@@ -61,6 +61,9 @@ func (s *State) Snapshot(w io.Writer) error {
 	}
 	for _, q := range s.quotas.records() {
 		out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Quota{Quota: q}})
+	}
+	if len(s.gateways) > 0 {
+		out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Gateways{Gateways: gatewayRecords(s.gateways)}})
 	}
 	for chunk := range slices.Chunk(s.events, eventsPerRecord) {
 		out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Events{Events: eventRecords(chunk)}})

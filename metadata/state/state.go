@@ -47,6 +47,7 @@ import (
 //	   Who may use a volume: the command ChangeAccess; VolumeRecord.access.
 //	6: encrypted volumes: the commands SetVolumeKeys and NoteRewritten; CreateVolume.keys; VolumeRecord.keys,
 //	   rewritten, stored, moved and since.
+//	7: the list of gateways: the command SetGateways; SnapshotRecord.gateways.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is
@@ -118,10 +119,11 @@ type State struct {
 	*cluster // its id, level and time
 	members  // of the metadata service
 	settings
-	events  []metadata.Event // the oldest first
-	unasked                  // what is done with copies without a person
-	*nodes                   // segment daemons
-	volumes                  // with their groups
+	events   []metadata.Event // the oldest first
+	gateways []metadata.Gateway
+	unasked  // what is done with copies without a person
+	*nodes   // segment daemons
+	volumes  // with their groups
 }
 
 // New is the state before the first command.

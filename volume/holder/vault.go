@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -59,27 +60,53 @@ func (v vault) Unwrap(ctx context.Context, wrapped []byte) ([]byte, error) {
 	return secret, nil
 }
 
-// vaultData is what Vault answers.
-type vaultData struct{ Ciphertext, Plaintext string }
+// vaultReply is what Vault answers.
+type vaultReply struct {
+	Data   vaultData
+	Errors []string
+	Auth   struct {
+		LeaseDuration int `json:"lease_duration"`
+	}
+}
+
+// vaultData has the fields of the transit engine, and those of a token.
+type vaultData struct {
+	Ciphertext, Plaintext string
+
+	TTL        int // seconds
+	Renewable  bool
+	ExpireTime string `json:"expire_time"` // empty if the token never expires
+}
 
 func (v vault) ask(ctx context.Context, what string, question map[string]string) (vaultData, error) {
+	reply, err := askVault(ctx, v.String(), http.MethodPost, question, path.Join(v.mount, what, v.key))
+	if err == nil && reply.Data == (vaultData{}) {
+		err = block.Errorf(block.Unavailable, "%s: what answers at VAULT_ADDR is no Vault", v)
+	}
+	return reply.Data, err
+}
+
+// askVault sends one request. Errors begin with subject.
+func askVault(ctx context.Context, subject, method string, question map[string]string, endpoint string) (vaultReply, error) {
 	address, err := vaultAddress()
 	if err != nil {
-		return vaultData{}, err
+		return vaultReply{}, err
 	}
-	body, err := json.Marshal(question)
-	if err != nil {
-		return vaultData{}, block.Wrap(block.Invalid, err, "%s", v)
+	var body []byte
+	if question != nil {
+		if body, err = json.Marshal(question); err != nil {
+			return vaultReply{}, block.Wrap(block.Invalid, err, "%s", subject)
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, vaultTimeout)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, address.JoinPath("v1", v.mount, what, v.key).String(), bytes.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, method, address.JoinPath("v1", endpoint).String(), bytes.NewReader(body))
 	if err != nil {
-		return vaultData{}, block.Wrap(block.Invalid, err, "%s", v)
+		return vaultReply{}, block.Wrap(block.Invalid, err, "%s", subject)
 	}
 	token, where, err := vaultToken()
 	if err != nil {
-		return vaultData{}, err
+		return vaultReply{}, err
 	}
 	r.Header.Set("X-Vault-Request", "true")
 	for name, value := range map[string]string{"X-Vault-Token": token, "X-Vault-Namespace": os.Getenv("VAULT_NAMESPACE")} {
@@ -89,32 +116,29 @@ func (v vault) ask(ctx context.Context, what string, question map[string]string)
 	}
 	client, err := vaultClient()
 	if err != nil {
-		return vaultData{}, err
+		return vaultReply{}, err
 	}
 	reply, err := client.Do(r)
 	if err != nil {
-		return vaultData{}, block.Wrap(block.Unavailable, err, "%s: Vault does not answer", v)
+		return vaultReply{}, block.Wrap(block.Unavailable, err, "%s: Vault does not answer", subject)
 	}
 	defer reply.Body.Close()
-	return v.understand(reply, address.Host, where)
+	return readVaultReply(subject, reply, address.Host, where)
 }
 
-// understand reads an answer; where tells of the token.
-func (v vault) understand(reply *http.Response, host, where string) (vaultData, error) {
-	var text struct {
-		Data   vaultData
-		Errors []string
-	}
+// readVaultReply reads an answer; where tells of the token.
+func readVaultReply(subject string, reply *http.Response, host, where string) (vaultReply, error) {
+	var text vaultReply
 	err := json.NewDecoder(io.LimitReader(reply.Body, fileMax)).Decode(&text)
 	switch {
 	case reply.StatusCode == http.StatusForbidden:
-		return vaultData{}, block.Errorf(block.Unavailable, "%s: Vault at %s refuses (%s); %s", v, host, strings.Join(text.Errors, ", "), where)
+		return vaultReply{}, block.Errorf(block.Unavailable, "%s: Vault at %s refuses (%s); %s", subject, host, strings.Join(text.Errors, ", "), where)
 	case reply.StatusCode != http.StatusOK:
-		return vaultData{}, block.Errorf(block.Unavailable, "%s: Vault at %s answers %s: %s", v, host, reply.Status, strings.Join(text.Errors, ", "))
-	case err != nil || text.Data == (vaultData{}):
-		return vaultData{}, block.Errorf(block.Unavailable, "%s: what answers at %s is no Vault", v, host)
+		return vaultReply{}, block.Errorf(block.Unavailable, "%s: Vault at %s answers %s: %s", subject, host, reply.Status, strings.Join(text.Errors, ", "))
+	case err != nil:
+		return vaultReply{}, block.Errorf(block.Unavailable, "%s: what answers at %s is no Vault", subject, host)
 	}
-	return text.Data, nil
+	return text, nil
 }
 
 // vaultAddress is where Vault is. Keys cross the network in the request: so it has TLS, or is on this machine.

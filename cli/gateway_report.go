@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/trust"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// goodbyeTimeout bounds how long a gateway that shuts down waits for a leader.
+const goodbyeTimeout = time.Second
+
+// gatewayReporter keeps a gateway on the leader's list, also while it serves nothing (L7).
+type gatewayReporter struct {
+	client  *metadata.Client
+	id      metadata.GatewayID
+	address string
+	// notices are asked before each report. They must not block.
+	notices []func() []metadata.GatewayNotice
+	log     *slog.Logger
+	logged  trust.Seldom
+
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+}
+
+// start begins to report, and runs the checks that feed the notices, until stop.
+func (r *gatewayReporter) start(checks ...func(context.Context)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	r.cancel = cancel
+	for _, task := range append(checks, r.run) {
+		r.tasks.Go(func() { task(ctx) })
+	}
+}
+
+func (r *gatewayReporter) run(ctx context.Context) {
+	tick := time.NewTicker(metadata.GatewayReportEvery)
+	defer tick.Stop()
+	for {
+		report := metadata.GatewayReport{Gateway: r.id, Address: r.address}
+		for _, notices := range r.notices {
+			report.Notices = append(report.Notices, notices()...)
+		}
+		r.send(ctx, report, metadata.GatewayReportEvery)
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+func (r *gatewayReporter) send(ctx context.Context, report metadata.GatewayReport, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	switch err := r.client.ReportGateway(ctx, report); {
+	case err == nil, errors.Is(err, block.Version), errors.Is(err, block.Unavailable), ctx.Err() != nil:
+		// An older leader keeps no list, and the client logs a missing leader itself.
+	case r.logged.May():
+		r.log.Warn("the metadata service refuses this gateway's report, so status does not list the gateway", "err", err)
+	}
+}
+
+// stop ends the reports and takes the gateway off the list. It does nothing before start.
+func (r *gatewayReporter) stop() {
+	if r.cancel == nil {
+		return
+	}
+	r.cancel()
+	r.tasks.Wait()
+	r.send(context.Background(), metadata.GatewayReport{Gateway: r.id, Address: r.address, Goodbye: true}, goodbyeTimeout)
+}
+
+// certificateNotices reports the expiry of the gateway's own certificates, given the counters
+// with which its volumes report it to older leaders.
+func certificateNotices(counters map[string]uint64) []metadata.GatewayNotice {
+	seconds, soon := counters[metadata.CounterCertificate]
+	if !soon {
+		return nil
+	}
+	return []metadata.GatewayNotice{{Kind: metadata.NoticeCertificate, Left: time.Duration(seconds) * time.Second}}
+}

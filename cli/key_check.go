@@ -1,0 +1,111 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/volume/holder"
+)
+
+const (
+	keyCheckEvery = time.Hour
+	keyCheckRetry = time.Minute // after a check that failed
+	// keyCheckPoll is how often the Vault token is looked at: it may be replaced at any time.
+	keyCheckPoll = 2 * time.Second
+)
+
+// keyCheck finds out whether a gateway could still open its encrypted volumes (L7). Keys are
+// unwrapped only when a volume opens, so without it an expired token or a deleted key file
+// would go unnoticed until the next restart or failover.
+type keyCheck struct {
+	keys    *keyring
+	gateway metadata.GatewayID
+	volumes func(context.Context) ([]metadata.Volume, error)
+	clock   clock.Clock
+
+	token  holder.TokenRenewer
+	due    time.Time
+	failed atomic.Pointer[metadata.GatewayNotice] // nil after a check that passed
+}
+
+func (k *keyCheck) notices() []metadata.GatewayNotice {
+	if n := k.failed.Load(); n != nil {
+		return []metadata.GatewayNotice{*n}
+	}
+	return nil
+}
+
+func (k *keyCheck) run(ctx context.Context) {
+	if len(k.keys.names) == 0 {
+		return
+	}
+	tick := time.NewTicker(keyCheckPoll)
+	defer tick.Stop()
+	for {
+		k.step(ctx)
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// step renews the Vault token and checks the keys, each if it is due.
+func (k *keyCheck) step(ctx context.Context) {
+	now := k.clock.Now()
+	// A token that cannot be renewed may still work, so the check decides what to report.
+	suspect := slices.ContainsFunc(k.keys.names, inVault) && k.token.Renew(ctx, now) != nil
+	if !suspect && now.Before(k.due) {
+		return
+	}
+	k.due = now.Add(keyCheckRetry)
+	volumes, err := k.volumes(ctx)
+	if err != nil {
+		return
+	}
+	failed := k.check(ctx, volumes)
+	if ctx.Err() != nil {
+		return
+	}
+	if before := k.failed.Swap(failed); failed == nil {
+		k.due = now.Add(keyCheckEvery)
+	} else if before == nil {
+		k.keys.log.Warn("encrypted volumes would not open after a restart", "volumes", failed.Names, "err", failed.Detail)
+	}
+}
+
+// check unwraps the keys of the volumes that this gateway serves, and of those that are
+// encrypted for one of its key services, for which it may be the standby.
+func (k *keyCheck) check(ctx context.Context, volumes []metadata.Volume) *metadata.GatewayNotice {
+	secrets, err := k.keys.open()
+	failed := metadata.GatewayNotice{Kind: metadata.NoticeKeys}
+	for i := range volumes {
+		v := &volumes[i]
+		if v.Keys == nil || v.Deleting || !k.responsibleFor(v) {
+			continue
+		}
+		if _, why := holder.Unlock(ctx, v, secrets, holder.Owner{Who: "this gateway", Flag: "--volume-keys"}); why != nil {
+			failed.Names = append(failed.Names, v.Name)
+			err = cmp.Or(err, why)
+		}
+	}
+	if err == nil {
+		return nil
+	}
+	failed.Detail = strings.Join(strings.Fields(err.Error()), " ")
+	return &failed
+}
+
+func (k *keyCheck) responsibleFor(v *metadata.Volume) bool {
+	return v.Gateway == k.gateway && v.State != metadata.Closed ||
+		slices.ContainsFunc(v.Keys.Holders, func(h metadata.KeyHolder) bool { return slices.Contains(k.keys.names, h.Name) })
+}
+
+func inVault(name string) bool { return strings.HasPrefix(name, "vault:") }

@@ -1,0 +1,35 @@
+package tunnel
+
+import (
+	"bytes"
+	"net"
+)
+
+// frameBytes bounds the data of one message.
+const frameBytes = 32 << 10
+
+// Carry sends what it reads from conn, and writes to conn what recv returns, until either
+// fails. Then it closes conn and returns. The caller must end the stream afterwards, so
+// that a pending recv returns.
+func Carry(conn net.Conn, send func([]byte) error, recv func() ([]byte, error)) {
+	defer conn.Close()
+	go func() {
+		defer conn.Close()
+		for {
+			data, err := recv()
+			if err != nil {
+				return
+			}
+			if _, err := conn.Write(data); err != nil {
+				return
+			}
+		}
+	}()
+	buf := make([]byte, frameBytes)
+	for {
+		n, err := conn.Read(buf)
+		if n > 0 && send(bytes.Clone(buf[:n])) != nil || err != nil {
+			return
+		}
+	}
+}

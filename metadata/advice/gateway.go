@@ -1,0 +1,88 @@
+package advice
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// Warnings returns what an operator should know although the cluster is healthy. Unlike
+// Problems they fail no check, so they cannot stop a restart loop that waits for health
+// (L7). It is a pure function.
+func Warnings(st metadata.Status) (all []metadata.Problem) {
+	for _, g := range st.Gateways {
+		add := func(what, do string) {
+			all = append(all, metadata.Problem{Subject: "gateway " + string(g.ID), What: what, Do: do, Aside: true})
+		}
+		if g.Down {
+			add(fmt.Sprintf("is down or cannot reach the metadata service: no report from %s for %v, so clients may not be able to attach or fail over there", g.Address, g.Silent.Round(time.Second)),
+				"start it again; if it is no longer needed: sextant cluster remove-gateway "+string(g.ID))
+			continue
+		}
+		for _, n := range g.Notices {
+			if n.Kind == metadata.NoticePlainClients {
+				what := "admits NBD clients without TLS or a certificate, because it has --certs and no --tls"
+				if n.Total > 0 {
+					what += "; connected that way: " + named(n)
+				}
+				add(what, "restart it with --tls require once all clients have certificates, or with --tls on to keep admitting them")
+			}
+		}
+	}
+	return all
+}
+
+// gatewayProblems returns what will make the next restart or reconnect at a running gateway fail.
+func gatewayProblems(gateways []metadata.Gateway) (all []metadata.Problem) {
+	for _, g := range gateways {
+		if g.Down {
+			continue
+		}
+		add := func(what, do string) {
+			all = append(all, metadata.Problem{Subject: "gateway " + string(g.ID), What: what, Do: do, Aside: true})
+		}
+		for _, n := range g.Notices {
+			switch n.Kind {
+			case metadata.NoticeCertificate:
+				all = append(all, gatewayCertificate(g.ID, g.Address, n.Left))
+			case metadata.NoticeKeys:
+				what := "cannot read one of its --volume-keys, so volumes that need it will not open there"
+				if n.Total > 0 {
+					what = fmt.Sprintf("cannot unwrap the keys of %s (%s), which will not open there after a restart or failover", block.Counted(n.Total, "volume"), named(n))
+				}
+				add(what+": "+n.Detail, "restore its access to the key; it needs no restart, and checks again within a minute")
+			case metadata.NoticeClientCertificates:
+				add(fmt.Sprintf("a certificate of its clients (%s) %s; a client cannot reconnect with an expired one", named(n), expiry(n.Left)),
+					"renew each (sextant cert renew), copy it to the client, and let the client reconnect")
+			}
+		}
+	}
+	return all
+}
+
+func gatewayCertificate(id metadata.GatewayID, where string, left time.Duration) metadata.Problem {
+	return metadata.Problem{
+		Subject: "gateway " + string(id), Aside: true,
+		What: "one of its certificates (" + where + ") " + expiry(left),
+		Do:   "sextant cert renew, then copy it to where the log of the gateway says; no restart is needed",
+	}
+}
+
+func expiry(left time.Duration) string {
+	if left <= 0 {
+		return "has expired"
+	}
+	return "expires within " + block.Counted(int(left/(24*time.Hour))+1, "day")
+}
+
+// named lists the names of a notice, and counts those that it left out.
+func named(n metadata.GatewayNotice) string {
+	text := strings.Join(n.Names, ", ")
+	if more := n.Total - len(n.Names); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

@@ -1,0 +1,136 @@
+package metadata
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+)
+
+// Times and bounds of the gateway list (L7).
+const (
+	// GatewayReportEvery is how often a gateway reports, whether or not it serves a volume.
+	GatewayReportEvery = 2 * time.Second
+	// GatewayDownAfter is how long a gateway may miss its reports before it counts as down.
+	GatewayDownAfter = 10 * time.Second
+	// GatewayForgottenAfter is how long a gateway that is down stays listed.
+	GatewayForgottenAfter = 24 * time.Hour
+	// MaxGateways bounds the list.
+	MaxGateways = 2000
+	// MaxNotices bounds the notices of one report.
+	MaxNotices = 16
+	// MaxNoticeNames bounds the names in one notice.
+	MaxNoticeNames = 8
+	// MaxNoticeDetail bounds a notice's detail, in bytes.
+	MaxNoticeDetail = 1024
+)
+
+// Gateway is a gateway process that has reported and has not shut down.
+type Gateway struct {
+	ID      GatewayID
+	Address string        // where it listens for NBD clients
+	Silent  time.Duration // since its last report, or since the leader was elected
+	Down    bool          // silent for GatewayDownAfter
+	// Notices are those of its last report. Clients of the service get them as problems and warnings.
+	Notices []GatewayNotice
+}
+
+// NoticeKind says what a GatewayNotice is about. The numbers are part of the API.
+type NoticeKind uint32
+
+// The kinds of notices. A leader ignores those that it does not know.
+const (
+	// NoticeCertificate means that one of the gateway's own certificates expires in Left.
+	NoticeCertificate NoticeKind = 1
+	// NoticeKeys means that the gateway could not unwrap the keys of the volumes in Names,
+	// or, without names, could not read one of its key sources. Detail has the error.
+	NoticeKeys NoticeKind = 2
+	// NoticePlainClients means that the gateway has certificates and admits clients without
+	// TLS, although the operator has not chosen that. Names are the clients connected so.
+	NoticePlainClients NoticeKind = 3
+	// NoticeClientCertificates means that certificates of the connected clients in Names
+	// expire soon, the first in Left.
+	NoticeClientCertificates NoticeKind = 4
+)
+
+// GatewayNotice is something that only a gateway knows and that an operator should hear
+// before the next restart or reconnect fails.
+type GatewayNotice struct {
+	Kind   NoticeKind
+	Names  []string      // only the first MaxNoticeNames are sent
+	Total  int           // how many are concerned; at least len(Names)
+	Left   time.Duration // negative once expired
+	Detail string        // cut to MaxNoticeDetail when sent
+}
+
+// GatewayReport is what a gateway sends every GatewayReportEvery.
+type GatewayReport struct {
+	Gateway GatewayID
+	Address string
+	Notices []GatewayNotice
+	Goodbye bool // it is shutting down, and leaves the list
+}
+
+// ReportGateway keeps a gateway on the list. Error kinds: Invalid; NoSpace: the list is
+// full; Version: the leader is too old to keep one.
+func (c *GatewayCalls) ReportGateway(ctx context.Context, r GatewayReport) error {
+	req := &pb.ReportGatewayRequest{Gateway: string(r.Gateway), Address: truncated(r.Address, MaxText), Goodbye: r.Goodbye, Notices: mapped(r.Notices, noticeToPB)}
+	_, err := callLeader(ctx, c.link, func(ctx context.Context, conn grpc.ClientConnInterface) (*pb.ReportGatewayReply, error) {
+		return pb.NewGatewaysClient(conn).ReportGateway(ctx, req)
+	})
+	return err
+}
+
+// RemoveGateway takes a gateway that is down off the list. Error kinds: NotFound; Held: it
+// is running; Version.
+func (c *ClusterCalls) RemoveGateway(ctx context.Context, id GatewayID) error {
+	_, err := callLeader(ctx, c.link, func(ctx context.Context, conn grpc.ClientConnInterface) (*pb.RemoveGatewayReply, error) {
+		return pb.NewGatewaysClient(conn).RemoveGateway(ctx, &pb.RemoveGatewayRequest{Gateway: string(id)})
+	})
+	return err
+}
+
+// truncated returns at most n bytes of text as valid UTF-8, which protobuf requires.
+func truncated(text string, n int) string {
+	return strings.ToValidUTF8(text[:min(len(text), n)], "")
+}
+
+func noticeToPB(n GatewayNotice) *pb.GatewayNotice {
+	return &pb.GatewayNotice{
+		Kind: uint32(n.Kind), Total: uint32(max(n.Total, len(n.Names))), LeftNs: int64(n.Left), Detail: truncated(n.Detail, MaxNoticeDetail),
+		Names: mapped(n.Names[:min(len(n.Names), MaxNoticeNames)], func(name string) string { return truncated(name, MaxText) }),
+	}
+}
+
+// GatewayReportFromPB translates and checks a report. Error kind: Invalid.
+func GatewayReportFromPB(p *pb.ReportGatewayRequest) (GatewayReport, error) {
+	r := GatewayReport{Gateway: GatewayID(p.GetGateway()), Address: p.GetAddress(), Goodbye: p.GetGoodbye()}
+	if err := block.CheckName("gateway", p.GetGateway()); err != nil {
+		return r, err
+	}
+	tooLarge := len(r.Address) > MaxText || len(p.GetNotices()) > MaxNotices
+	for _, n := range p.GetNotices() {
+		tooLarge = tooLarge || len(n.GetNames()) > MaxNoticeNames || len(n.GetDetail()) > MaxNoticeDetail ||
+			slices.ContainsFunc(n.GetNames(), func(name string) bool { return len(name) > MaxText })
+		r.Notices = append(r.Notices, GatewayNotice{
+			Kind: NoticeKind(n.GetKind()), Names: n.GetNames(), Total: int(n.GetTotal()), Left: time.Duration(n.GetLeftNs()), Detail: n.GetDetail(),
+		})
+	}
+	if tooLarge {
+		return r, block.Errorf(block.Invalid, "the report of gateway %s is too large", r.Gateway)
+	}
+	return r, nil
+}
+
+func gatewayToPB(g Gateway) *pb.Gateway {
+	return &pb.Gateway{Id: string(g.ID), Address: g.Address, SilentNs: uint64(g.Silent), Down: g.Down}
+}
+
+func gatewayFromPB(p *pb.Gateway) Gateway {
+	return Gateway{ID: GatewayID(p.GetId()), Address: p.GetAddress(), Silent: time.Duration(p.GetSilentNs()), Down: p.GetDown()}
+}

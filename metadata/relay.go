@@ -1,0 +1,52 @@
+package metadata
+
+import (
+	"context"
+	"net"
+
+	"google.golang.org/grpc"
+
+	"github.com/sextantdisk/sextant/internal/tunnel"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+)
+
+// dialRelayed connects to the leader through another member (L14). The member only copies
+// bytes: TLS runs between the caller and the leader, which sees the caller's certificate.
+func dialRelayed(ctx context.Context, member grpc.ClientConnInterface, leader string) (net.Conn, error) {
+	// ctx bounds only the dial. The stream lives until the connection is closed.
+	streamCtx, cancel := context.WithCancel(context.Background())
+	defer context.AfterFunc(ctx, cancel)()
+	stream, err := pb.NewRelayClient(member).Relay(streamCtx)
+	if err == nil {
+		err = stream.Send(&pb.RelayFrame{Leader: leader})
+	}
+	if err == nil {
+		_, err = stream.Recv() // an empty frame once the member has reached the leader
+	}
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	near, far := net.Pipe()
+	go func() {
+		defer cancel()
+		tunnel.Carry(far, func(data []byte) error { return stream.Send(&pb.RelayFrame{Data: data}) }, func() ([]byte, error) {
+			frame, err := stream.Recv()
+			return frame.GetData(), err
+		})
+	}()
+	return relayedConn{near, relayedAddr(leader)}, nil
+}
+
+// relayedConn names the leader in error messages, where a pipe would name itself.
+type relayedConn struct {
+	net.Conn
+	leader relayedAddr
+}
+
+func (c relayedConn) RemoteAddr() net.Addr { return c.leader }
+
+type relayedAddr string
+
+func (relayedAddr) Network() string  { return "relay" }
+func (a relayedAddr) String() string { return string(a) }
