@@ -179,6 +179,16 @@ const (
 	DeletedEarly      Mutant = "deleted-early"      // what a restore may be reading is deleted (K12)
 )
 
+// The mutants of flow control and progress deadlines.
+const (
+	CloseOnQueue    Mutant = "close-on-queue"    // a full link is closed instead of holding senders back (L1)
+	OneVolumeFirst  Mutant = "one-volume-first"  // a full link serves one volume until it has nothing left (L1)
+	HoldCountsQueue Mutant = "hold-counts-queue" // the hold time runs while a write waits for bandwidth (L2)
+	NoAllowance     Mutant = "no-allowance"      // a connection gets no memory while others hold the pool (L3)
+	NoDeadline      Mutant = "no-deadline"       // a silent connection stays open until TCP gives up (L4)
+	SocketIsHealth  Mutant = "socket-is-health"  // a copy counts as complete while its connection is open (L5)
+)
+
 // OfLogStore lists the mutants that the log store's crash tests hunt.
 func OfLogStore() []Mutant {
 	return []Mutant{
@@ -268,6 +278,7 @@ func OfBackup() []Mutant {
 // OfAvailability lists the mutants of the L and U rules.
 func OfAvailability() []Mutant {
 	return []Mutant{
+		CloseOnQueue, OneVolumeFirst, HoldCountsQueue, NoAllowance, NoDeadline, SocketIsHealth,
 		AnyRoleIsClient, NameIsCertificate,
 	}
 }

@@ -23,6 +23,7 @@ func (c *copies) Member(i quorum.Member) MemberStatus {
 	if mb.full && (mb.serving() || mb.state == Joining || mb.state == Refusing && mb.unmade) {
 		s.State, s.Reason = Full, "its disk is full"
 	}
+	c.demote(i, &s)
 	if k := c.ring.firstAfter(mb.scl); k < c.ring.len() {
 		first := c.ring.at(k)
 		s.Lag = c.issued - (first.end - first.size())
@@ -32,7 +33,8 @@ func (c *copies) Member(i quorum.Member) MemberStatus {
 }
 
 func (c *copies) down(i quorum.Member) {
-	c.members[i].state, c.members[i].reason = Unreachable, "no connection"
+	mb := &c.members[i]
+	mb.state, mb.reason, mb.waits = Unreachable, "no connection", false
 }
 
 // lost reports whether a member that stands at scl has lost what it had acknowledged

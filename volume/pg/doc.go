@@ -27,6 +27,8 @@
 //   - A machine that has seen a higher epoch is dead for good (R3).
 //   - While the membership changes both sets count (R25); the new one alone is
 //     offered only with the proof of R26 (change.go).
+//   - Records wait in the ring while a link is full (L1). That wait does not count
+//     against the hold time (L2, hold.go).
 //   - What is not committed stays in the ring; what is committed stays as
 //     long as somebody lacks it, up to the ring's limit (R5).
 //

@@ -21,6 +21,8 @@ const (
 	Tick                             // time passed
 	Reconfigure                      // the metadata service has decided Config
 	Saved                            // the backup has taken the records up to LSN
+	Turn                             // Member has left its link's wait list, and may be sent Bytes (L1)
+	Ping                             // the link to Member is silent: ask for an answer (L4)
 )
 
 // Input is one thing that happened. Which fields count depends on the kind.
@@ -30,7 +32,8 @@ type Input struct {
 	Ack    *wire.Ack
 	Refuse *wire.Refuse
 	Record *Record
-	LSN    block.LSN // of Saved
+	LSN    block.LSN       // of Saved
+	Bytes  block.ByteCount // of Turn
 	// Awake, of a Tick, is since when the gateway has not stood still: whatever it holds
 	// has waited from then on, or later.
 	Awake Time
@@ -87,6 +90,13 @@ type Effects struct {
 	// Stuck: this opening cannot be finished; the volume must be opened
 	// anew, with a higher epoch.
 	Stuck bool
+	// Waits are members that have records to be sent and whose links are full. Each must
+	// get a Turn, unless its connection goes Down first (L1).
+	Waits quorum.Votes
+	// Sent is how many bytes a Turn has used. It may exceed the allowance by one record.
+	Sent block.ByteCount
+	// Owed reports, after a Ping, that the member owes an answer.
+	Owed bool
 }
 
 func (fx *Effects) reset() {
@@ -121,7 +131,7 @@ func (m *Machine) Step(now Time, in Input) *Effects {
 	case Collect:
 		m.collect(now)
 	case Tick:
-		m.awake = in.Awake
+		m.noteProgress(now, in.Awake)
 		if in.Hold != 0 {
 			m.cfg.Hold = in.Hold
 		}
@@ -131,6 +141,10 @@ func (m *Machine) Step(now Time, in Input) *Effects {
 	case Saved:
 		m.saved = in.LSN
 		m.trim()
+	case Turn:
+		m.turn(now, in.Member, in.Bytes)
+	case Ping:
+		m.ping(now, in.Member)
 	}
 	return &m.fx
 }

@@ -15,6 +15,8 @@ type log struct {
 	committed block.LSN // PGCL
 	saved     block.LSN // up to which the backup has taken records, or unsaved
 	ring      ring
+	clock     holdClock
+	history   commitHistory
 }
 
 // Phase returns where the group stands.
@@ -37,7 +39,7 @@ func (l *log) OldestPending() block.LSN {
 // append gives a record its LSN and its place in the chain (R5).
 func (l *log) append(now Time, r *Record) {
 	r.LSN, r.Prev = l.cfg.Next(), l.tail
-	r.issued = now
+	r.issued = l.clock.read(now)
 	l.tail = r.LSN
 	l.issued += r.size()
 	r.end = l.issued

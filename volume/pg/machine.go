@@ -71,7 +71,7 @@ type Record struct {
 	// chain. It may be issued again with Over.
 	Roomless bool
 
-	issued Time
+	issued Time            // on the holdClock
 	end    block.ByteCount // bytes issued in this group up to and with this record
 	failed bool            // its owner was told that it was held too long
 }
@@ -108,6 +108,9 @@ type Config struct {
 	Backup bool
 	// Next gives out the volume's next LSN.
 	Next func() block.LSN
+	// Links enables flow control and progress tracking (L1, L2, L5). If it is nil, members
+	// are limited by SendWindow alone, and count as complete while they are streaming.
+	Links Links
 }
 
 // Machine is the writer of one protection group. It decides when the group is open, what is committed and
@@ -125,7 +128,6 @@ type Machine struct {
 	apartUntil Time
 	stuckAt    Time // since when the opening has had no donor
 	active     Time // when a client last asked for something
-	awake      Time // since when the gateway has not stood still
 }
 
 // New makes the machine of one group; all its members are down.

@@ -37,6 +37,7 @@ type member struct {
 
 	scl     block.LSN // acknowledged; kept when the connection goes: durable is durable
 	sent    block.LSN // last record sent on this connection
+	waits   bool      // on its link's wait list (L1)
 	damaged bool
 	// wentBack: it joined again with less than it had acknowledged to us, and does not
 	// say that it is damaged (D6). This lasts until it does.
@@ -78,6 +79,10 @@ type MemberStatus struct {
 	Lag        block.ByteCount
 	LagRecords int
 }
+
+// Complete reports whether the copy is complete: it is streaming, undamaged, on a link that is
+// not stalled, and has acknowledged what was committed CompleteWithin ago (L5).
+func (s MemberStatus) Complete() bool { return s.State == Streaming && !s.Damaged }
 
 // acked takes a member's word: the answer to a Join, cumulative progress, or
 // the answer to a ping.

@@ -81,7 +81,7 @@ func (m *Machine) SettleFor(lsn block.LSN, givenUp block.VolumeEpoch) {
 func (m *Machine) issue(now Time, r *Record) {
 	m.active = now
 	if m.phase != Open {
-		r.issued = now
+		r.issued = m.clock.read(now)
 		m.waiting = append(m.waiting, r)
 		return
 	}

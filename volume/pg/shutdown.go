@@ -45,7 +45,8 @@ func (m *Machine) NeedsTick() bool {
 		case Unreachable:
 			continue
 		case Streaming:
-			if mb.told < m.committed || mb.full || mb.damaged || m.cfg.Quorum.Joint() && !m.installed.Has(quorum.Member(i)) {
+			late := m.cfg.Links != nil && mb.scl < m.committed // L5 needs to know for how long
+			if late || mb.told < m.committed || mb.full || mb.damaged || m.cfg.Quorum.Joint() && !m.installed.Has(quorum.Member(i)) {
 				return true
 			}
 		default:

@@ -35,7 +35,7 @@ func (f *feed) send(now Time, s Send) {
 
 func (f *feed) up(now Time, i quorum.Member) {
 	mb := &f.members[i]
-	mb.reason, mb.sent = "", 0
+	mb.reason, mb.sent, mb.waits = "", 0, false
 	f.join(now, i)
 }
 
@@ -136,21 +136,30 @@ func (f *feed) collect(now Time) {
 	}
 }
 
-// stream sends member i what it has not been sent, within its window (B6). A member whose
-// place the ring has passed becomes lagging, also when the ring holds nothing more.
-// Otherwise it would lack the rest until the next write.
+// stream sends member i what its link has room for.
 func (f *feed) stream(now Time, i quorum.Member) {
+	if f.members[i].sent != f.tail {
+		f.streamUpTo(now, i, f.allowance(i))
+	}
+}
+
+// streamUpTo sends member i what it has not been sent, within its window (B6), until the
+// allowance is used up (L1). EPOCH_OPEN needs no allowance. It returns the bytes sent.
+//
+// A member whose place the ring has passed becomes lagging, also when the ring holds nothing
+// more. Otherwise it would lack the rest until the next write.
+func (f *feed) streamUpTo(now Time, i quorum.Member, allowance block.ByteCount) (sent block.ByteCount) {
 	mb := &f.members[i]
 	k := f.ring.firstAfter(mb.sent)
 	if k == f.ring.len() {
 		if mb.sent < f.tail {
 			f.lag(now, i)
 		}
-		return
+		return 0
 	}
 	if first := f.ring.at(k); first.Prev != mb.sent && first.LSN != f.open {
 		f.lag(now, i)
-		return
+		return 0
 	}
 	window, data := f.window(mb), f.takesData(now, mb)
 	for k < f.ring.len() {
@@ -160,17 +169,23 @@ func (f *feed) stream(now Time, i quorum.Member) {
 			if r.end > window || !data && len(r.Payload) > 0 || !wire.Room(n-k, meta, payload, &r.Record) {
 				break
 			}
+			if sent >= allowance && r.LSN != f.open {
+				f.awaitTurn(i)
+				break
+			}
+			sent += r.size()
 			meta += r.MetaSize()
 			payload += len(r.Payload)
 			n++
 		}
 		if n == k {
-			return // the window is shut; the next ack opens it
+			break // until an ack opens the window, or the member gets a turn
 		}
 		f.send(now, Send{Kind: SendRecords, Member: i, Records: f.ring.view(k, n)})
 		mb.sent = f.ring.at(n - 1).LSN
 		k = n
 	}
+	return sent
 }
 
 // window is the byte position, on the scale of Record.end, up to which member mb may be

@@ -78,8 +78,8 @@ func (m *Machine) failHeld() {
 	}
 }
 
-// waited is how long the gateway has held a record, while it ran.
-func (m *Machine) waited(r *Record) Time { return m.now - max(r.issued, m.awake) }
+// waited is how long the gateway has held a record, by the holdClock.
+func (m *Machine) waited(r *Record) Time { return m.clock.since(m.now, r.issued) }
 
 // checkStuck notices an opening that cannot come to an end in this epoch: no member that
 // has the recovery point is there, and may give it. Another point may be chosen only under

@@ -1,0 +1,120 @@
+package pg
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/volume/quorum"
+)
+
+// Links describes the connections to a group's members, which the group shares with others.
+// The machine calls it during steps and from Member.
+type Links interface {
+	// Room returns how many bytes of records member i may be sent without waiting for a
+	// Turn (L1).
+	Room(i quorum.Member) block.ByteCount
+	// Stalled reports whether the connection to member i is open but answers nothing (L4).
+	Stalled(i quorum.Member) bool
+}
+
+// CompleteWithin is how soon after a commit a member must acknowledge it to count as
+// complete (L5).
+const CompleteWithin = 5 * time.Second
+
+// unlimited is the allowance of a machine without Links.
+const unlimited = block.ByteCount(1 << 62)
+
+// allowance returns how many bytes member i may be sent outside a turn.
+func (f *feed) allowance(i quorum.Member) block.ByteCount {
+	switch {
+	case f.cfg.Links == nil:
+		return unlimited
+	case f.members[i].waits:
+		return 0
+	}
+	return f.cfg.Links.Room(i)
+}
+
+// awaitTurn asks the shell to put member i on its link's wait list.
+func (f *feed) awaitTurn(i quorum.Member) {
+	if mb := &f.members[i]; !mb.waits {
+		mb.waits = true
+		f.fx.Waits = f.fx.Waits.Add(i)
+	}
+}
+
+// turn lets member i, which has left the wait list, send up to allowance bytes. It returns
+// to the list only if the allowance is what stops it.
+func (f *feed) turn(now Time, i quorum.Member, allowance block.ByteCount) {
+	mb := &f.members[i]
+	mb.waits = false
+	if mb.state == Streaming && f.phase >= Opening {
+		f.fx.Sent = f.streamUpTo(now, i, allowance)
+	}
+}
+
+// ping makes member i owe an answer, if it is connected.
+func (f *feed) ping(now Time, i quorum.Member) {
+	switch mb := &f.members[i]; {
+	case f.phase == Idle:
+	case mb.serving():
+		f.send(now, Send{Kind: SendPing, Member: i})
+		f.fx.Owed = true
+	case mb.state == Joining: // its JOIN is outstanding
+		f.fx.Owed = true
+	}
+}
+
+// stalled reports whether member i is connected and its link is stalled.
+func (c *copies) stalled(i quorum.Member) bool {
+	return c.cfg.Links != nil && c.members[i].state != Unreachable && c.cfg.Links.Stalled(i)
+}
+
+// commitHistory remembers where the commit point stood during the last CompleteWithin.
+type commitHistory struct {
+	recent []commitMark // oldest first, at most one every markEvery
+	due    block.LSN    // was committed at least CompleteWithin ago
+}
+
+type commitMark struct {
+	at  Time
+	lsn block.LSN
+}
+
+const markEvery = CompleteWithin / 10
+
+// note records the commit point. Marks from before awake are dropped: their
+// acknowledgements may have arrived while the gateway was not running.
+func (h *commitHistory) note(now, awake Time, committed block.LSN) {
+	old := 0
+	for _, mark := range h.recent {
+		if mark.at >= awake {
+			if now-mark.at < CompleteWithin {
+				break
+			}
+			h.due = mark.lsn
+		}
+		old++
+	}
+	h.recent = h.recent[:copy(h.recent, h.recent[old:])]
+	last := commitMark{longAgo, h.due}
+	if n := len(h.recent); n > 0 {
+		last = h.recent[n-1]
+	}
+	if committed > last.lsn && now-last.at >= markEvery {
+		h.recent = append(h.recent, commitMark{now, committed})
+	}
+}
+
+// demote lowers the reported state of member i if its open connection is no evidence
+// that the copy is complete (L5). Commit counting and reads do not depend on it.
+func (c *copies) demote(i quorum.Member, s *MemberStatus) {
+	switch {
+	case mutant.On(mutant.SocketIsHealth):
+	case c.stalled(i):
+		s.State, s.Reason = Unreachable, "its node does not answer"
+	case s.State == Streaming && c.sclOf(i) < c.history.due:
+		s.State, s.Reason = Lagging, "its acknowledgements are late"
+	}
+}
