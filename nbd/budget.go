@@ -6,14 +6,27 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/slab"
+)
+
+// Requests may hold their memory for an hour while they wait for a quorum or the metadata
+// service. So that they cannot stop every other volume, each connection has an allowance
+// outside the pool (L3).
+const (
+	connAllowance = 1 << 20
+	// allowanceShare caps the sum of all allowances in use at this fraction of the pool.
+	allowanceShare = 4
 )
 
 // pool is the memory that all connections of a server share, in bytes.
 type pool struct {
-	max    int64
-	used   atomic.Int64
-	parked atomic.Int32 // len(mu.parked), to look at without the lock
+	max  int64
+	used atomic.Int64
+	// extra is the sum of the allowances in use, and maxExtra its limit.
+	extra    atomic.Int64
+	maxExtra int64
+	parked   atomic.Int32 // len(mu.parked), to look at without the lock
 
 	mu struct {
 		sync.Mutex
@@ -25,6 +38,29 @@ func newPool(limit int64) *pool {
 	p := &pool{max: limit}
 	p.mu.parked = make(map[*budget]struct{})
 	return p
+}
+
+// newServerPool returns a pool with allowances for its connections.
+func newServerPool(limit int64) *pool {
+	p := newPool(limit)
+	p.maxExtra = limit / allowanceShare
+	return p
+}
+
+// inFlight returns the bytes that connections hold, allowances included.
+func (p *pool) inFlight() int64 { return p.used.Load() + p.extra.Load() }
+
+// addUpTo adds n to v unless the sum would exceed limit.
+func addUpTo(v *atomic.Int64, n, limit int64) bool {
+	for {
+		old := v.Load()
+		if old+n > limit {
+			return false
+		}
+		if v.CompareAndSwap(old, old+n) {
+			return true
+		}
+	}
 }
 
 // give returns n bytes and wakes the takes that wait for memory.
@@ -54,6 +90,7 @@ type budget struct {
 	maxBytes    int64
 	maxRequests int64
 	bytes       atomic.Int64
+	extra       atomic.Int64 // the part of bytes that is charged to the allowance
 	requests    atomic.Int64
 	waiting     atomic.Bool
 	room        chan struct{} // a token when something was given back while waiting
@@ -77,15 +114,38 @@ func (b *budget) tryTake(n int64) bool {
 		return false
 	}
 	if n > 0 {
-		held := b.bytes.Load()
-		if used := b.pool.used.Add(n); held+n > b.pool.max-used {
-			b.pool.give(n)
+		if !addUpTo(&b.pool.used, n, b.pool.max-b.bytes.Load()-n) && !b.takeExtra(n) {
 			return false
 		}
 		b.bytes.Add(n)
 	}
 	b.requests.Add(1)
 	return true
+}
+
+// takeExtra charges n bytes to the connection's allowance. Like the pool, it leaves as much
+// free as it takes, so small requests are admitted longest.
+func (b *budget) takeExtra(n int64) bool {
+	if b.extra.Load()+n > connAllowance || mutant.On(mutant.NoAllowance) || !addUpTo(&b.pool.extra, n, b.pool.maxExtra-n) {
+		return false
+	}
+	b.extra.Add(n)
+	return true
+}
+
+// giveExtra repays up to n bytes of the allowance and returns how many. The allowance is
+// repaid before the pool, whichever request has ended.
+func (b *budget) giveExtra(n int64) int64 {
+	for {
+		owed := b.extra.Load()
+		if owed == 0 {
+			return 0
+		}
+		if part := min(n, owed); b.extra.CompareAndSwap(owed, owed-part) {
+			b.pool.extra.Add(-part)
+			return part
+		}
+	}
 }
 
 // take waits until there is room for one request of n bytes and takes it. It
@@ -149,7 +209,7 @@ func (b *budget) giveBytes(n int64) {
 		return
 	}
 	b.bytes.Add(-n)
-	b.pool.give(n)
+	b.pool.give(n - b.giveExtra(n))
 	if b.waiting.Load() {
 		b.nudge()
 	}

@@ -37,8 +37,9 @@
 // so a client that does not read its replies soon blocks its own reader, and
 // nothing else. The server's bytes are shared so that a connection may hold
 // no more than is still free (see budget): however many clients are stuck,
-// something is left for the next one. Connections, handshakes at a time, the
-// time and the options of a handshake are bounded too.
+// something is left for the next one. When that is too little for a request,
+// the connection has an allowance of 1 MiB (L3). Connections, handshakes at a
+// time, the time and the options of a handshake are bounded too.
 //
 // # Goroutines
 //

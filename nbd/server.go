@@ -64,6 +64,8 @@ type Config struct {
 	ConnBytes    block.ByteCount
 	// ServerBytes bounds the bytes in flight on all connections; default
 	// 512 MiB. It is at least twice ConnBytes: a connection may hold half.
+	// When it is used up, each connection may still hold 1 MiB, and all of
+	// them together another quarter of ServerBytes.
 	ServerBytes block.ByteCount
 }
 
@@ -130,7 +132,7 @@ func NewServer(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{cfg: cfg, pool: newPool(int64(cfg.ServerBytes)), relief: relief{after: stallTimeMax}, turns: secret.NewTurns()}
+	s := &Server{cfg: cfg, pool: newServerPool(int64(cfg.ServerBytes)), relief: relief{after: stallTimeMax}, turns: secret.NewTurns()}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.mu.listeners = make(map[net.Listener]struct{})
 	s.mu.conns = make(map[*conn]struct{})
@@ -277,7 +279,7 @@ func (s *Server) Stats() Stats {
 	return Stats{
 		Conns:      len(s.mu.conns),
 		Handshakes: s.mu.handshakes,
-		InFlight:   block.ByteCount(max(s.pool.used.Load(), 0)),
+		InFlight:   block.ByteCount(max(s.pool.inFlight(), 0)),
 	}
 }
 
