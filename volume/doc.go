@@ -24,13 +24,14 @@
 // by its id (D13).
 //
 // Locks, in the order of acquisition: that of a Backup, Manager.mu, group.mu, readOp.mu, then
-// one of link.mu, readSide.mu, ticker.mu, Pool.mu, ackTaker.mu, or that of a part of a Volume.
+// one of link.mu (and under it deadline.mu), waitList.mu, readSide.mu, ticker.mu, Pool.mu, ackTaker.mu, or that of a part of a Volume.
 // The lock of the roll comes before that of guests, and is held while clients and the metadata service
 // are asked (roll.go). No other is held across I/O, and none while a Waiter is told.
 //
 // Goroutines: for a Pool, one to keep up each of a link's two connections, which
-// reads the one for reads, one for each four processors that takes acks
-// (ackTaker), one for hedging; for a Volume, one for time, one for the
+// reads the one for reads, one for each record connection that serves its wait list
+// (L1), one for each four processors that takes acks (ackTaker), one for hedging, one
+// for deadlines (L4), and short ones for probes and address lookups; for a Volume, one for time, one for the
 // lease, one that opens groups, one for changes of segments, one for jobs, one for each group
 // that is being placed, one that fills the volume from its origin, and for encrypted ones one that unwraps new keys and one
 // that writes old data anew. Close joins them.

@@ -192,8 +192,8 @@ func (g *group) runQueueLocked(b *outbox) {
 // failHeldEditsLocked fails the edits that have waited for the hold time, and
 // what has waited behind them (B5).
 func (g *group) failHeldEditsLocked(b *outbox) {
-	if g.mu.rmw.Len() == 0 {
-		return
+	if g.mu.rmw.Len() == 0 || g.mu.machine.Committing() {
+		return // they wait for records that are within their hold time (L2)
 	}
 	if !g.v.heldOut(0) {
 		return // the gateway has not run for that long

@@ -428,29 +428,6 @@ func TestB6SlowDaemonCostsNothing(t *testing.T) {
 	g.complete(0, all...)
 }
 
-// TestB6QueueOfALinkIsBounded: over all groups, beyond the bound, the
-// connection is given up.
-func TestB6QueueOfALinkIsBounded(t *testing.T) {
-	s := newSystem(t)
-	g := s.open()
-	g.write(0, fill('a', block.Size))
-	g.complete(0, all...)
-	s.nodes[5].relay.hang.Store(true)
-	l := g.v.group(0).roster.Load().links[5]
-	w := l.out.Load()
-	junk := fill(0, int(block.MiB))
-	for w.QueuedBytes() <= linkQueue {
-		if err := w.Queue(junk, nil, nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	g.write(0, fill('b', block.Size))
-	eventually(t, "the connection to be given up", func() bool { return l.out.Load() != w })
-	s.nodes[5].relay.hang.Store(false)
-	s.nodes[5].relay.cut()
-	g.complete(0, all...)
-}
-
 // TestB7OnceReadItStays: a write that its lost gateway never acknowledged was
 // on three disks; the next gateway shows it or not, and what it showed, all
 // later ones show, whoever is away.

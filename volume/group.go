@@ -68,7 +68,7 @@ func newGroup(v *Volume, cfg metadata.PGConfig) (*group, error) {
 	empty, unopened := quorum.EmptyWaits(cfg.Born, v.epoch, v.emptyUntil, v.knownUntil)
 	g.mu.machine = pg.New(pg.Config{
 		Epoch: v.epoch, Quorum: r.quorum, Fresh: cfg.Born == v.epoch, EmptyUntil: empty, UnopenedUntil: unopened,
-		Departed: cfg.Departed > 0, Clean: v.clean, Reached: cfg.Reached, GivenUp: cfg.GivenUp, Hold: v.hold(), Next: v.nextLSN, Backup: v.tap != nil && !v.tap.ended.Load(),
+		Departed: cfg.Departed > 0, Clean: v.clean, Reached: cfg.Reached, GivenUp: cfg.GivenUp, Hold: v.hold(), Next: v.nextLSN, Links: (*groupLinks)(g), Backup: v.tap != nil && !v.tap.ended.Load(),
 	})
 	return g, nil
 }
@@ -150,9 +150,15 @@ func (g *group) hear(b *outbox, l *link, in pg.Input) {
 		g.v.log.Warn("a daemon cannot keep encrypted volumes yet, and counts as away: upgrade it", "node", string(l.node), "pg", uint32(g.index))
 		return
 	}
-	if r := g.roster.Load(); !g.mu.gone && int(in.Member) < len(r.links) && r.links[in.Member] == l {
+	if g.seatedLocked(l, in.Member) {
 		g.stepLocked(b, in)
 	}
+}
+
+// seatedLocked reports whether the group is live and still reaches member m over l.
+func (g *group) seatedLocked(l *link, m quorum.Member) bool {
+	r := g.roster.Load()
+	return !g.mu.gone && int(m) < len(r.links) && r.links[m] == l
 }
 
 func (g *group) stepLocked(b *outbox, in pg.Input) {
@@ -174,6 +180,9 @@ func (g *group) carryOut(b *outbox, fx *pg.Effects) {
 		g.sendLocked(b, &fx.Sends[i])
 	}
 	g.mu.frames.lastRun = nil
+	if fx.Waits != 0 {
+		g.awaitTurnsLocked(fx.Waits)
+	}
 	for _, r := range fx.Done {
 		r.Owner.(*record).op.pieceDone(b, nil)
 	}

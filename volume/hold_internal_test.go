@@ -293,7 +293,9 @@ func TestTagIsNotTakenForTheNextOne(t *testing.T) {
 		t.Errorf("there are %d places for two tags", n)
 	}
 	seen := 0
-	l.eachRoute(func(*route) { seen++ })
+	for range l.allRoutes {
+		seen++
+	}
 	if seen != 2 || l.route(99) != nil {
 		t.Errorf("%d routes are seen", seen)
 	}

@@ -69,33 +69,37 @@ func (g *group) lack() (l metadata.Lack, out uint32) {
 		if s.ID.IsZero() || !s.Hydrated {
 			continue
 		}
-		if st := g.mu.machine.Member(quorum.Member(m)); st.State == pg.Streaming && !st.Damaged {
+		if g.mu.machine.Member(quorum.Member(m)).Complete() {
 			l.Copies &^= 1 << slices.IndexFunc(r.cfg.Segments, func(o metadata.Segment) bool { return o.ID == s.ID })
 		}
 	}
 	return l, out
 }
 
-// reached tells which of the nodes that it is asked about the gateway has a connection to, and
-// which it has lost; of others it knows nothing. A connection to a daemon that hangs is lost after some
-// seconds of being asked about (link.probe).
+// reached is the gateway's witness report (H7, L6). It lists as missed every node that a group
+// needs and whose link is stalled or cannot be dialed. It lists as reached the nodes that the
+// leader has asked about and that have answered recently. An open connection alone is no
+// evidence either way.
 func (p *Pool) reached() (r metadata.Reached) {
-	var asked []block.NodeID
+	var asked, unasked []block.NodeID
 	if a := p.asked.Load(); a != nil {
 		asked = *a
 	}
-	if len(asked) == 0 {
-		return r
-	}
 	for _, l := range p.all() {
-		switch {
-		case !slices.Contains(asked, l.node):
-		case l.out.Load() != nil:
-			r.Reached = append(r.Reached, l.node)
-			l.probe()
-		case l.used(): // else it is not called
+		switch o, isAsked := l.out.Load(), slices.Contains(asked, l.node); {
+		case !l.used(): // it is neither pinged nor dialed
+		case o != nil && !o.deadline.stalled():
+			if isAsked && o.deadline.answering() {
+				r.Reached = append(r.Reached, l.node)
+			}
+		case isAsked:
 			r.Missed = append(r.Missed, l.node)
+		case o != nil || l.unreachable.Load():
+			unasked = append(unasked, l.node)
 		}
 	}
+	// The order of the links is random, so successive reports cover those that do not fit.
+	room := max(metadata.MaxAsked-len(r.Reached)-len(r.Missed), 0)
+	r.Missed = append(r.Missed, unasked[:min(len(unasked), room)]...)
 	return r
 }

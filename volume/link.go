@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/boxcar"
+	"github.com/sextantdisk/sextant/internal/flow"
 	"github.com/sextantdisk/sextant/internal/secret"
 	"github.com/sextantdisk/sextant/segmentd/contact"
 	"github.com/sextantdisk/sextant/volume/pg"
@@ -17,16 +19,8 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// Timing and bounds of links.
-const (
-	dialTimeout   = 3 * time.Second
-	redialFirst   = 20 * time.Millisecond
-	redialLongest = time.Second
-	// linkQueue bounds what may be queued for a daemon that does not take
-	// it, over all groups; beyond it the connection is given up and made
-	// anew when the daemon answers again (B6).
-	linkQueue = 64 * block.MiB
-)
+// dialTimeout is how long a daemon may take to accept a connection.
+const dialTimeout = 3 * time.Second
 
 // Daemon is a segment daemon as a link sees it.
 type Daemon struct {
@@ -57,8 +51,8 @@ type link struct {
 	level atomic.Uint32
 	// out is the record connection that is up, or nil.
 	out atomic.Pointer[outlet]
-	// probing: somebody looks whether the daemon behind it hangs.
-	probing atomic.Bool
+	// unreachable: the last attempt to dial the record connection has failed.
+	unreachable atomic.Bool
 	// fetches counts how often something has come over record connections.
 	fetches atomic.Uint64
 	// routes by the lower half of their tags; nil in a place that is free.
@@ -67,7 +61,9 @@ type link struct {
 
 	mu struct {
 		sync.Mutex
-		address string
+		address    string
+		lookingUp  bool
+		nextLookUp time.Duration
 		// free are tags that were given back; each is the next one for its
 		// place, so that late answers to the last one find nobody.
 		free []wire.Tag
@@ -79,7 +75,8 @@ type link struct {
 // outlet is a record connection, to be written to.
 type outlet struct {
 	*boxcar.Writer
-	nc *net.TCPConn // the socket, also under TLS
+	deadline *deadline
+	waiting  waitList
 }
 
 // hangUp ends a record connection: who reads it finds its end, and closes it.
@@ -93,6 +90,7 @@ func (l *link) attach(g *group, m quorum.Member) wire.Tag {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.wantLocked()
+	defer l.pool.watching.wake()
 	if k := len(l.mu.free) - 1; k >= 0 {
 		tag := l.mu.free[k]
 		l.mu.free = l.mu.free[:k]
@@ -131,15 +129,15 @@ func (l *link) route(tag wire.Tag) *route {
 	return nil
 }
 
-// eachRoute calls f with all that are there now.
-func (l *link) eachRoute(f func(*route)) {
+// allRoutes iterates over the routes that exist now.
+func (l *link) allRoutes(yield func(*route) bool) {
 	p := l.routes.Load()
 	if p == nil {
 		return
 	}
 	for _, place := range *p {
-		if r := place.Load(); r != nil {
-			f(r)
+		if r := place.Load(); r != nil && !yield(r) {
+			return
 		}
 	}
 }
@@ -150,13 +148,6 @@ func (l *link) queue(pieces []boxcar.Piece) {
 	w := l.out.Load()
 	if w == nil {
 		releaseAll(pieces)
-		return
-	}
-	if w.QueuedBytes() > linkQueue {
-		l.log.Warn("daemon does not take what it is sent, connection given up", "queued", w.QueuedBytes())
-		l.out.CompareAndSwap(w, nil)
-		releaseAll(pieces)
-		hangUp(w.nc)
 		return
 	}
 	_ = w.QueueAll(pieces) // an error shows at the reader, too
@@ -181,6 +172,7 @@ func (l *link) flush() {
 func (l *link) run() {
 	l.keepUp("records", func(ctx context.Context) (bool, error) {
 		nc, r, err := l.dial(ctx, wire.ForWrites)
+		l.unreachable.Store(err != nil)
 		if err != nil {
 			return false, err
 		}
@@ -189,59 +181,67 @@ func (l *link) run() {
 			nc.Close()
 			return false, err
 		}
-		fault, socket := make(chan error, 1), secret.Socket(nc).(*net.TCPConn) // the fault is one of writing
-		w := &outlet{boxcar.New(nc, func(err error) { fault <- err; hangUp(socket) }), socket}
+		socket := secret.Socket(nc).(*net.TCPConn)
+		o := &outlet{deadline: newDeadline(socket, l.pool.now())}
+		o.Writer = boxcar.New(nc, o.deadline.abandon)
+		o.waiting.wake = make(chan struct{}, 1)
+		o.NotifyBelow(flow.LowWater, o.waiting.signal)
 		stop := context.AfterFunc(ctx, func() { hangUp(socket) })
 		defer stop()
-		l.out.Store(w)
+		var turns sync.WaitGroup
+		ended := make(chan struct{})
+		turns.Go(func() { l.serveTurns(o, ended) })
+		l.out.Store(o)
 		l.announce(pg.Up)
 		began, err := taker.take(l, nc, r)
-		l.out.CompareAndSwap(w, nil)
-		w.Close()
+		l.out.Store(nil)
+		close(ended)
+		turns.Wait()
+		o.Close()
 		l.announce(pg.Down)
-		select {
-		case err = <-fault: // the end that the reader found was hangUp's
-		default:
-		}
-		return began, err
+		return began, o.deadline.cause(err)
 	})
 }
 
 // used reports whether any group hears of the link.
-func (l *link) used() (is bool) {
-	l.eachRoute(func(*route) { is = true })
-	return is
+func (l *link) used() bool {
+	for range l.allRoutes {
+		return true
+	}
+	return false
 }
 
 // keepUp runs session again and again, with growing pauses while it fails. A daemon that no group needs is not called
 // again: it may have been removed.
 func (l *link) keepUp(what string, session func(context.Context) (bool, error)) {
-	ctx, pause := l.pool.ctx, redialFirst
+	ctx := l.pool.ctx
+	var backoff flow.Backoff
 	for fails := 0; ctx.Err() == nil; fails++ {
+		began := l.pool.now()
 		ok, err := session(ctx)
 		if ctx.Err() != nil {
 			return
 		}
+		var lasted time.Duration
 		if ok {
-			fails, pause = 0, redialFirst
+			fails, lasted = 0, l.pool.now()-began
 		}
 		if fails < 2 || fails%60 == 0 {
 			l.log.Warn("connection is down", "for", what, "err", err)
 		}
-		if fails%4 == 3 {
-			l.lookUp(ctx)
+		if !ok {
+			l.lookUp()
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-l.pool.cfg.Clock.After(pause):
+		case <-l.pool.cfg.Clock.After(backoff.Next(lasted, rand.Float64())):
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-l.wanted():
 		}
-		pause = min(2*pause, redialLongest)
 	}
 }
 
@@ -255,6 +255,8 @@ func (l *link) wanted() <-chan struct{} {
 	wanted := l.mu.wanted
 	if l.used() {
 		l.wantLocked()
+	} else {
+		l.unreachable.Store(false) // it will be stale by the time the link is used again
 	}
 	return wanted
 }
@@ -264,22 +266,6 @@ func (l *link) wantLocked() {
 	if l.mu.wanted != nil {
 		close(l.mu.wanted)
 		l.mu.wanted = nil
-	}
-}
-
-// lookUp asks whether the daemon has moved to another address.
-func (l *link) lookUp(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	addr, err := l.pool.cfg.Resolve(ctx, l.node)
-	if err != nil || addr == "" {
-		return
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.mu.address != addr {
-		l.log.Info("daemon has moved", "from", l.mu.address, "to", addr)
-		l.mu.address = addr
 	}
 }
 
@@ -306,6 +292,8 @@ func (l *link) dial(ctx context.Context, purpose wire.Purpose) (net.Conn, *wire.
 // announce tells all groups that the connection has come or gone.
 func (l *link) announce(kind pg.InputKind) {
 	var b outbox
-	l.eachRoute(func(r *route) { r.group.hear(&b, l, pg.Input{Kind: kind, Member: r.member}) })
+	for r := range l.allRoutes {
+		r.group.hear(&b, l, pg.Input{Kind: kind, Member: r.member})
+	}
 	b.run()
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/flow"
 	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
@@ -33,7 +34,7 @@ func TestUnusedLinksAreNotCalled(t *testing.T) {
 		if err := fake.AwaitRunning(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		fake.Advance(redialLongest)
+		fake.Advance(flow.LongestPause)
 	}
 	for range 3 {
 		<-calls

@@ -32,7 +32,8 @@ type Pool struct {
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 
-	hedging doze // of hedge
+	watching doze // of watchLinks
+	hedging  doze // of hedge
 	// listened is for how long hedge has looked at outstanding reads. A gateway that
 	// gets no processor hears nobody: that time does not make a daemon mute.
 	listened atomic.Int64
@@ -51,10 +52,11 @@ type Pool struct {
 
 // NewPool makes an empty pool; links come with the volumes that need them.
 func NewPool(cfg PoolConfig) *Pool {
-	p := &Pool{cfg: cfg, start: cfg.Clock.Elapsed(), hedging: newDoze()}
+	p := &Pool{cfg: cfg, start: cfg.Clock.Elapsed(), hedging: newDoze(), watching: newDoze()}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.mu.links = map[block.DiskID]*link{}
 	p.spawn(p.hedge)
+	p.spawn(p.watchLinks)
 	return p
 }
 

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/boxcar"
+	"github.com/sextantdisk/sextant/internal/secret"
 	"github.com/sextantdisk/sextant/wire"
 )
 
@@ -59,6 +61,8 @@ type reader interface {
 type readSide struct {
 	l   *link
 	out atomic.Pointer[boxcar.Writer]
+	// deadline belongs to the connection that is up; nil if there is none.
+	deadline atomic.Pointer[deadline]
 	// ewma is the daemon's latency for reads, in nanoseconds, and slow a
 	// high percentile of it, both smoothed.
 	ewma, slow atomic.Int64
@@ -163,9 +167,12 @@ func (s *readSide) run() {
 		w := boxcar.New(nc, func(error) { nc.Close() })
 		stop := context.AfterFunc(ctx, func() { nc.Close() })
 		defer stop()
+		d := newDeadline(secret.Socket(nc).(*net.TCPConn), s.l.pool.now())
+		s.deadline.Store(d)
 		s.out.Store(w)
-		err = s.readAnswers(r)
+		err = d.cause(s.readAnswers(r))
 		s.out.Store(nil)
+		s.deadline.Store(nil)
 		w.Close()
 		s.failAll(err)
 		return true, err

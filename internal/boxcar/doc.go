@@ -15,7 +15,8 @@
 // machine takes longer than the write itself.
 //
 // Non-job: it knows no message formats, does not limit what is queued (the
-// owner looks at QueuedBytes and stops producing), and never retries.
+// owner looks at QueuedBytes and stops producing until NotifyBelow calls),
+// and never retries.
 //
 // Invariants:
 //   - Messages go out whole and in the order in which Queue was called; no

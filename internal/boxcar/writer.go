@@ -31,6 +31,9 @@ type Writer struct {
 	wake    chan struct{} // passes the right to write to the background
 	done    chan struct{} // closed when the background goroutine has ended
 
+	lowWater int64 // see NotifyBelow
+	onLow    func()
+
 	queued atomic.Int64 // bytes accepted and not yet sent or dropped
 	writes atomic.Int64
 	passed atomic.Int64
@@ -66,6 +69,10 @@ func New(conn net.Conn, onError func(error)) *Writer {
 	go w.run()
 	return w
 }
+
+// NotifyBelow arranges for f to be called whenever a write takes QueuedBytes from n or more
+// to less. Like onError, f must not wait. NotifyBelow must be called before anything is queued.
+func (w *Writer) NotifyBelow(n block.ByteCount, f func()) { w.lowWater, w.onLow = int64(n), f }
 
 // Queue appends one message: a copy of head, then body itself, which must not
 // change until owner is released. It sends nothing: Flush does. When the
@@ -164,7 +171,9 @@ func (w *Writer) takeLocked() { w.out, w.mu.pending = w.mu.pending, w.out }
 // true.
 func (w *Writer) sent(n int) (finished bool) {
 	w.writes.Add(1)
-	w.queued.Add(-int64(n))
+	if left := w.queued.Add(-int64(n)); w.onLow != nil && left < w.lowWater && left+int64(n) >= w.lowWater {
+		w.onLow()
+	}
 	w.out.advance(n)
 	if !w.out.empty() {
 		return false

@@ -1,0 +1,131 @@
+package volume
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/flow"
+	"github.com/sextantdisk/sextant/volume/pg"
+	"github.com/sextantdisk/sextant/volume/quorum"
+)
+
+// waitList holds the members that have records for a full record connection (L1). While the
+// connection has room, senders only read busy: they take no lock and wake no goroutine.
+type waitList struct {
+	// busy is set from the first add until the last turn has ended.
+	busy atomic.Bool
+	wake chan struct{} // holds a token when a turn may be due
+
+	// mu may be taken with a group's lock held, so it is released before each turn.
+	mu struct {
+		sync.Mutex
+		queue flow.Queue[*Volume, *route]
+	}
+}
+
+func (w *waitList) add(r *route) {
+	w.mu.Lock()
+	w.mu.queue.Add(r.group.v, r)
+	w.busy.Store(true)
+	w.mu.Unlock()
+	w.signal()
+}
+
+// signal wakes serveTurns if anyone waits. It never blocks.
+func (w *waitList) signal() {
+	if !w.busy.Load() {
+		return
+	}
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (w *waitList) next(queued block.ByteCount) (r *route, allowance block.ByteCount, ok bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	r, allowance, ok = w.mu.queue.Next(queued)
+	w.busy.Store(ok || w.mu.queue.Len() > 0)
+	return r, allowance, ok
+}
+
+func (w *waitList) charge(sent block.ByteCount) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.queue.Charge(sent)
+}
+
+// serveTurns refills the connection from its wait list until stop is closed. Members that are
+// still listed then are reset by the Down that follows.
+func (l *link) serveTurns(o *outlet, stop <-chan struct{}) {
+	var b outbox
+	for {
+		select {
+		case <-stop:
+			return
+		case <-o.waiting.wake:
+		}
+		// A failed connection drops what it is given and always looks empty. The loop still
+		// ends, because each member stops at its send window.
+		for {
+			r, allowance, ok := o.waiting.next(o.QueuedBytes())
+			if !ok {
+				break
+			}
+			o.waiting.charge(r.group.turn(&b, l, r.member, allowance))
+		}
+		b.run()
+	}
+}
+
+// turn lets member m send up to allowance bytes over l, and returns how many it sent.
+func (g *group) turn(b *outbox, l *link, m quorum.Member, allowance block.ByteCount) block.ByteCount {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.seatedLocked(l, m) {
+		return 0
+	}
+	fx := g.mu.machine.Step(g.v.now(), pg.Input{Kind: pg.Turn, Member: m, Bytes: allowance})
+	sent := fx.Sent
+	g.carryOut(b, fx)
+	return sent
+}
+
+// awaitTurnsLocked puts members on the wait lists of their links. A member whose connection
+// has ended is skipped, because its Down is on the way, and so is one of a detached group.
+func (g *group) awaitTurnsLocked(members quorum.Votes) {
+	for m, l := range g.roster.Load().links {
+		if !members.Has(quorum.Member(m)) {
+			continue
+		}
+		if o, r := l.out.Load(), l.route(g.mu.tags[m]); o != nil && r != nil {
+			o.waiting.add(r)
+		}
+	}
+}
+
+// groupLinks implements pg.Links for a group.
+type groupLinks group
+
+// outlet returns the record connection to member m, or nil.
+func (g *groupLinks) outlet(m quorum.Member) *outlet {
+	if l := g.roster.Load().links[m]; l != nil {
+		return l.out.Load()
+	}
+	return nil
+}
+
+func (g *groupLinks) Room(m quorum.Member) block.ByteCount {
+	o := g.outlet(m)
+	if o == nil {
+		return 0
+	}
+	return flow.Room(o.QueuedBytes(), o.waiting.busy.Load())
+}
+
+func (g *groupLinks) Stalled(m quorum.Member) bool {
+	o := g.outlet(m)
+	return o != nil && o.deadline.stalled()
+}
