@@ -92,6 +92,9 @@ func (c *consensus) condition() metadata.Condition {
 
 // examined are the members with how they do, as far as this leader has heard.
 func (d *duties) examined() []metadata.Member {
+	if d.standalone != nil {
+		return nil
+	}
 	members, agreed, now := d.members(), metadata.LogIndex(d.raft.AppliedIndex()), time.Now()
 	for i := range members {
 		m := &members[i]

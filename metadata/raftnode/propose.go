@@ -25,6 +25,8 @@ type agreement struct {
 	following *following
 	calls     calls
 	missed    atomic.Int32 // see missLeader
+
+	standalone *standalone // replaces Raft in the simulator; nil in a real member
 }
 
 // callsMax bounds what Raft is asked for at one time.
@@ -137,6 +139,9 @@ func (a *agreement) redirect(why string) error {
 // machine's refusals come back (Response).
 func (a *agreement) apply(ctx context.Context, c *pb.Command) (applied, error) {
 	a.fsm.view(func(s *state.State) { s.Stamp(c) })
+	if a.standalone != nil {
+		return a.standalone.apply(a.fsm, c)
+	}
 	entry, err := state.Encode(c)
 	if err != nil {
 		return applied{}, err
@@ -174,6 +179,9 @@ func (a *agreement) verify(ctx context.Context) (term, error) {
 	t, agreed := a.lead.serving(), a.lead.agreedTerm()
 	if t == 0 || agreed == 0 {
 		return 0, a.redirect("does not lead")
+	}
+	if a.standalone != nil {
+		return t, nil
 	}
 	if err := a.followed(ctx, agreed); err != nil {
 		return 0, err
