@@ -94,6 +94,8 @@ var table = map[string]place{
 		why: "tests of all levels start daemons again where they listened"},
 	"internal/trust": {level: 0, may: []string{"internal/block", "internal/mutant"},
 		why: "who has a certificate is decided in one place, whoever listens"},
+	"internal/takeover": {level: 0, may: []string{"internal/block", "internal/trust"}, noFiles: true, noClock: true,
+		why: "gateways and the metadata leader apply the same rule to clients that share a name"},
 	"internal/trust/authority": {level: 0, may: []string{"internal/block", "internal/trust"},
 		why: "whoever signs certificates has nothing to do with those who judge them"},
 	"internal/trust/trusttest": {level: 0, may: []string{"internal/trust"},
@@ -191,7 +193,7 @@ var table = map[string]place{
 		why: "it reads the backup for volumes, and neither knows the other"},
 	"s3sync/upload": {level: 3, may: append([]string{"metadata", "s3sync/curate", "s3sync/keep", "s3sync/journal", "s3sync/objstore", "s3sync/pack", "s3sync/view", "volume", "wire"}, nouns...), noFiles: true, noClock: true, typed: true,
 		why: "it takes from volumes and gives to stores, and neither knows the other"},
-	"nbd": {level: 2, may: append([]string{"internal/boxcar", "internal/secret", "internal/trust"}, nouns...),
+	"nbd": {level: 2, may: append([]string{"internal/boxcar", "internal/secret", "internal/takeover", "internal/trust"}, nouns...),
 		third: []string{"github.com/pojntfx/go-nbd/pkg/protocol", unixPath}, typed: true,
 		why: "the NBD server serves any Backend; cli connects it with volume"},
 	"nbd/nbdtest": {level: 2, may: append([]string{"nbd"}, nouns...), third: testLibraries,
@@ -216,7 +218,7 @@ var table = map[string]place{
 		why: "clusters that are looked at, and do not exist"},
 
 	// Level 3: running it.
-	"metadata/raftnode": {level: 3, may: append([]string{"internal/descriptors", "internal/secret", "internal/trust", "internal/vfs", "metadata", "metadata/access", "metadata/metadatapb", "metadata/setting", "metadata/state", "metadata/placement", "metadata/advice", "metadata/upkeep", "metadata/steward"}, nouns...),
+	"metadata/raftnode": {level: 3, may: append([]string{"internal/descriptors", "internal/secret", "internal/takeover", "internal/trust", "internal/vfs", "metadata", "metadata/access", "metadata/metadatapb", "metadata/setting", "metadata/state", "metadata/placement", "metadata/advice", "metadata/upkeep", "metadata/steward"}, nouns...),
 		third: []string{"github.com/hashicorp/raft", "github.com/hashicorp/raft-boltdb/v2", "go.etcd.io/bbolt",
 			"github.com/hashicorp/go-hclog", "github.com/hashicorp/go-metrics", grpcPath, protobufPath, genprotoPath, zstdPath, uuidPath, syncPath, "golang.org/x/net/netutil"},
 		typed: true,

@@ -1,0 +1,63 @@
+package takeover
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/trust"
+)
+
+// Party is a client that holds a name, or asks for it.
+type Party struct {
+	Certificate string     // empty if it has none
+	Role        trust.Role // empty unless the cluster's CA issued the certificate
+	Writes      bool       // it has write access
+}
+
+// Check returns an error of kind Held unless asker may displace holder.
+// Any client can claim a name, so the name alone is not enough.
+func Check(holder, asker Party, volume, name string) error {
+	switch {
+	case holder.Certificate != "" && (holder.Certificate != asker.Certificate || holder.Role != asker.Role):
+		return block.Errorf(block.Held, "a client with another certificate has volume %s under the name %s: choose another name", volume, name)
+	case holder.Writes && !asker.Writes:
+		return block.Errorf(block.Held, "a client with write access has volume %s under the name %s, and a read-only client cannot displace it: choose another name", volume, name)
+	}
+	return nil
+}
+
+const (
+	// Window is how long a displacement is remembered.
+	Window = time.Minute
+	// limit is the number of displacements after which the holder stays.
+	// It is even, so of two competing clients the first one keeps the volume.
+	limit = 2
+)
+
+// History detects two live clients that share a name and keep displacing each other.
+// The zero value is ready to use.
+type History struct {
+	count int
+	last  time.Time // of the last displacement or refusal
+}
+
+// Displaced records that a client with a live connection was displaced.
+func (h *History) Displaced(now time.Time) {
+	if now.Sub(h.last) >= Window {
+		h.count = 0
+	}
+	h.count++
+	h.last = now
+}
+
+// Contested reports whether a holder with a live connection must stay.
+func (h *History) Contested(now time.Time) bool {
+	return h.count >= limit && now.Sub(h.last) < Window
+}
+
+// Refuse returns the error, of kind Held, for a client that asks for a contested name.
+// It restarts the window, so a client that keeps retrying does not get its turn.
+func (h *History) Refuse(now time.Time, volume, name, holderAddress string) error {
+	h.last = now
+	return block.Errorf(block.Held, "two clients use volume %s under the name %s and keep displacing each other; the one at %s keeps it while it is connected. Stop one of them, or give each its own name", volume, name, holderAddress)
+}
