@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"runtime"
@@ -56,6 +57,8 @@ type Daemon struct {
 		run *run
 		// ready is the last ready line.
 		ready Ready
+		// host is set by Move, and replaces the host of every address.
+		host string
 	}
 }
 
@@ -248,12 +251,26 @@ func (d *Daemon) current() *run {
 	return d.mu.run
 }
 
+// Move makes the daemon listen on another host address from its next start on. Its ports
+// stay the same.
+func (d *Daemon) Move(host string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.host = host
+}
+
 // address is what Spec.Args asks for: the last address, or a free one.
 func (d *Daemon) address(key string) string {
-	if a := d.Addr(key); a != "" {
-		return a
+	a := d.Addr(key)
+	if a == "" {
+		a = d.spec.Machine.anyPort()
 	}
-	return d.spec.Machine.anyPort()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if _, port, err := net.SplitHostPort(a); err == nil && d.mu.host != "" {
+		return net.JoinHostPort(d.mu.host, port)
+	}
+	return a
 }
 
 // fork starts the process. Its standard error goes into log, its standard

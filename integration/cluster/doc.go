@@ -12,9 +12,10 @@
 // that is the word ready and then key=value pairs. Other lines, before and
 // after, are kept in its log.
 //
-// Invariants: a daemon that is started again listens where it did before. No
-// daemon outlives the process that started it: each gets SIGKILL from the
-// kernel if that dies. Only processes started here are ever signalled, by
+// Invariants: a daemon that is started again listens where it did before,
+// unless it was moved (Daemon.Move). No daemon outlives the process that
+// started it: each gets SIGKILL from the kernel if that dies.
+// Only processes started here are ever signalled, by
 // their pid, and never after they have been waited for. A daemon that ends
 // without being asked to fails the test that started it, as does a panic or a
 // data race in its log.

@@ -6,7 +6,8 @@
 // fault. Each Host is in a zone. A Fault, chosen by sender and receiver, loses, delays,
 // reorders, doubles, slows, holds back or cuts what goes one way. Sever ends connections in
 // the middle of what they carry. A Host's link can be taken down as well, so that its own
-// kernel knows.
+// kernel knows. A Host can also sit behind a firewall, get a new address without its peers
+// being told (Renumber), or send through a narrow uplink that all its connections share.
 //
 // Non-job: it knows nothing of what the packets are about, and nothing of
 // Sextant. It carries IPv4 and little else; it is no fast network: each packet

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -24,8 +25,12 @@ type Host struct {
 	// Name is for people, Zone is what faults choose by.
 	Name, Zone string
 
-	addr  netip.Addr
+	addr  atomic.Pointer[netip.Addr]
 	index int
+	// uplink limits what the host sends, in bytes per second; 0 is no limit.
+	uplink atomic.Int64
+	// serves holds the ports that other hosts have connected to. Network.mu guards it.
+	serves map[uint16]bool
 	// namespace is the open file of the namespace.
 	namespace *os.File
 	// tun is this process's end of the host's interface.
@@ -35,7 +40,7 @@ type Host struct {
 }
 
 // Addr is the host's address on the network.
-func (h *Host) Addr() netip.Addr { return h.addr }
+func (h *Host) Addr() netip.Addr { return *h.addr.Load() }
 
 // String is the host's name.
 func (h *Host) String() string { return h.Name }
@@ -81,7 +86,8 @@ func (h *Host) SetLink(up bool) error {
 
 // newHost makes a namespace and what is in it. Error kind: Unavailable.
 func newHost(name, zone string, addr netip.Prefix) (*Host, error) {
-	h := &Host{Name: name, Zone: zone, addr: addr.Addr(), control: -1}
+	h := &Host{Name: name, Zone: zone, serves: map[uint16]bool{}, control: -1}
+	h.addr.Store(new(addr.Addr()))
 	err := onThread(unshare, func() error { return h.furnish(addr) })
 	if err != nil {
 		h.close()

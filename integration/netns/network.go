@@ -1,6 +1,7 @@
 package netns
 
 import (
+	"encoding/binary"
 	"errors"
 	"io/fs"
 	"math/rand/v2"
@@ -44,6 +45,8 @@ type Network struct {
 		late   queue
 		stats  Stats
 		watch  func(from, to *Host, packet []byte)
+		// issued counts the addresses given out. None is used twice.
+		issued uint16
 		closed bool
 	}
 }
@@ -84,15 +87,13 @@ func (n *Network) Host(name, zone string) (*Host, error) {
 	if n.mu.closed || i == maxHosts {
 		return nil, block.Errorf(block.Invalid, "host %s: the network is closed, or has %d hosts already", name, maxHosts)
 	}
-	base := subnet.Addr().As4()
-	base[3] = byte(i + 1)
-	h, err := newHost(name, zone, netip.PrefixFrom(netip.AddrFrom4(base), subnet.Bits()))
+	h, err := newHost(name, zone, n.nextAddressLocked())
 	if err != nil {
 		return nil, err
 	}
 	h.index = i
 	n.mu.hosts = append(n.mu.hosts, h)
-	n.mu.byAddr[h.addr] = h
+	n.mu.byAddr[h.Addr()] = h
 	for j := range n.mu.links {
 		n.mu.links[j] = append(n.mu.links[j], &link{})
 	}
@@ -104,6 +105,28 @@ func (n *Network) Host(name, zone string) (*Host, error) {
 	n.ruleLocked()
 	n.workers.Go(func() { n.carry(h) })
 	return h, nil
+}
+
+func (n *Network) nextAddressLocked() netip.Prefix {
+	n.mu.issued++
+	addr := subnet.Addr().As4()
+	binary.BigEndian.PutUint16(addr[2:], n.mu.issued)
+	return netip.PrefixFrom(netip.AddrFrom4(addr), subnet.Bits())
+}
+
+// Renumber gives a host a new address. Packets to and from the old address are dropped
+// from now on, so peers never see its connections close. Error kind: Unavailable.
+func (n *Network) Renumber(h *Host) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	addr := n.nextAddressLocked()
+	if err := setAddress(h.control, device, addr); err != nil {
+		return block.Wrap(block.Unavailable, err, "renumbering %s", h.Name)
+	}
+	delete(n.mu.byAddr, h.Addr())
+	n.mu.byAddr[addr.Addr()] = h
+	h.addr.Store(new(addr.Addr()))
+	return nil
 }
 
 // Impose puts a fault in force until it is lifted.
@@ -195,6 +218,7 @@ func (n *Network) ruleLocked() {
 // carry takes what a host sends, until the host is closed.
 func (n *Network) carry(from *Host) {
 	buf := make([]byte, maxPacket)
+	var uplink pacer
 	for {
 		size, err := from.tun.Read(buf)
 		if errors.Is(err, fs.ErrClosed) {
@@ -209,6 +233,13 @@ func (n *Network) carry(from *Host) {
 			}
 			continue
 		}
+		if wait := uplink.delay(time.Now(), size, block.ByteCount(from.uplink.Load())); wait > 0 {
+			select {
+			case <-n.closing:
+				return
+			case <-time.After(wait):
+			}
+		}
 		n.switchPacket(from, buf[:size])
 	}
 }
@@ -221,7 +252,7 @@ func (n *Network) switchPacket(from *Host, p []byte) {
 	}
 	n.mu.Lock()
 	to := n.mu.byAddr[addr]
-	if to == nil || n.mu.closed {
+	if to == nil || n.mu.closed || source(p) != from.Addr() {
 		n.mu.Unlock()
 		return
 	}
@@ -232,7 +263,7 @@ func (n *Network) switchPacket(from *Host, p []byte) {
 	l := n.mu.links[from.index][to.index]
 	now := time.Now()
 	f := l.decide(now, len(p), n.mu.rng)
-	if f.lost {
+	if inbound := to.inboundLocked(p); f.lost || inbound && l.rule.Firewall {
 		n.mu.stats.Lost++
 		n.mu.Unlock()
 		return
@@ -261,6 +292,19 @@ func (n *Network) switchPacket(from *Host, p []byte) {
 	}
 	n.mu.Unlock()
 	n.signal()
+}
+
+// inboundLocked reports whether a packet for h belongs to a connection that another host
+// has opened. It learns h's listening ports from the SYNs that it sees.
+func (h *Host) inboundLocked(p []byte) bool {
+	s, ok := tcp(p)
+	if !ok {
+		return false
+	}
+	if s.flags()&(flagSYN|flagACK) == flagSYN {
+		h.serves[s.destinationPort()] = true
+	}
+	return h.serves[s.destinationPort()]
 }
 
 // sever ends a connection after half of a segment.

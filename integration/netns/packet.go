@@ -31,6 +31,9 @@ func destination(p []byte) (addr netip.Addr, ok bool) {
 	return netip.AddrFrom4([4]byte(p[16:20])), true
 }
 
+// source is the sender's address in a packet that destination has accepted.
+func source(p []byte) netip.Addr { return netip.AddrFrom4([4]byte(p[12:16])) }
+
 // segment is a TCP segment within a packet.
 type segment struct {
 	packet []byte
@@ -55,8 +58,9 @@ func (s segment) header() []byte { return s.packet[s.ip:s.data] }
 func (s segment) payload() int   { return len(s.packet) - s.data }
 func (s segment) flags() byte    { return s.header()[13] }
 
-func (s segment) sequence() uint32     { return binary.BigEndian.Uint32(s.header()[4:]) }
-func (s segment) acknowledged() uint32 { return binary.BigEndian.Uint32(s.header()[8:]) }
+func (s segment) destinationPort() uint16 { return binary.BigEndian.Uint16(s.header()[2:]) }
+func (s segment) sequence() uint32        { return binary.BigEndian.Uint32(s.header()[4:]) }
+func (s segment) acknowledged() uint32    { return binary.BigEndian.Uint32(s.header()[8:]) }
 
 // cut is the segment with the first n bytes of its payload only.
 func (s segment) cut(n int) []byte {

@@ -26,6 +26,9 @@ func Of(h *Host) Match { return func(from, to *Host) bool { return from == h || 
 // From are all packets that a host sends.
 func From(h *Host) Match { return func(from, _ *Host) bool { return from == h } }
 
+// To are all packets that a host receives.
+func To(h *Host) Match { return func(_, to *Host) bool { return to == h } }
+
 // Between are the packets between two hosts, both ways.
 func Between(a, b *Host) Match {
 	return func(from, to *Host) bool { return from == a && to == b || from == b && to == a }
@@ -38,6 +41,9 @@ func OneWay(a, b *Host) Match { return func(from, to *Host) bool { return from =
 type Rule struct {
 	// Cut loses all.
 	Cut bool
+	// Firewall drops the packets for ports that the receiver listens on. Connections that
+	// the receiver opens itself keep working.
+	Firewall bool
 	// Hold keeps all back until the fault is lifted.
 	Hold bool
 	// Loss and Twice are the shares, 0 to 1, of packets that are lost, and
@@ -53,6 +59,7 @@ type Rule struct {
 // and is what two faults do together.
 func (r Rule) and(o Rule) Rule {
 	r.Cut = r.Cut || o.Cut
+	r.Firewall = r.Firewall || o.Firewall
 	r.Hold = r.Hold || o.Hold
 	r.Loss = 1 - (1-r.Loss)*(1-o.Loss)
 	r.Twice = 1 - (1-r.Twice)*(1-o.Twice)
