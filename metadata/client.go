@@ -27,6 +27,8 @@ const (
 	backoffMax   = 500 * time.Millisecond
 	// hopsMax bounds the redirects that are followed without a pause.
 	hopsMax = 3
+	// explainedFor is how long a living member's explanation is reported instead of the network errors of dead ones.
+	explainedFor = time.Minute
 )
 
 // Options of a Client. Zero values stand for the defaults.
@@ -139,6 +141,7 @@ func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply
 		defer cancel()
 	}
 	reason := ""
+	var explained time.Time // when a member last said why there is no leader
 	for attempt, hops := 0, 0; ; attempt++ {
 		if err := l.meet(ctx); err != nil {
 			return nil, err
@@ -154,7 +157,12 @@ func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply
 		if err := l.seen.strangers(l.pool.addresses()); err != nil {
 			return nil, err
 		}
-		reason = redirect.Reason
+		switch {
+		case !redirect.noAnswer && redirect.Leader == "":
+			reason, explained = redirect.Reason, time.Now()
+		case !redirect.noAnswer || time.Since(explained) >= explainedFor:
+			reason, explained = redirect.Reason, time.Time{}
+		}
 		if redirect.Leader != "" && hops < hopsMax {
 			hops++
 			continue
@@ -201,7 +209,7 @@ func callOnce[Reply any](ctx context.Context, l *link, invoke invocation[Reply])
 		l.pool.silent(to) // though the caller has no time left: the next call goes elsewhere
 	}
 	if ctx.Err() == nil && over {
-		err = &Redirect{Reason: to.addr + " did not answer in " + l.opts.Attempt.String()}
+		err = &Redirect{Reason: to.addr + " did not answer in " + l.opts.Attempt.String(), noAnswer: true}
 	}
 	var redirect *Redirect
 	if errors.As(err, &redirect) {

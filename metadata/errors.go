@@ -47,6 +47,8 @@ type Redirect struct {
 	Leader string
 	// Reason is the message.
 	Reason string
+	// noAnswer is set if the member could not be reached, so that Reason is only a network error.
+	noAnswer bool
 }
 
 func (r *Redirect) Error() string { return r.Reason }
@@ -128,7 +130,7 @@ func FromStatus(err error) error {
 		if why := untrusted(st.Message()); why != "" {
 			return &Redirect{Reason: why}
 		}
-		return &Redirect{Reason: "metadata service: " + st.Message()}
+		return &Redirect{Reason: "metadata service: " + st.Message(), noAnswer: true}
 	case codes.Canceled:
 		return block.Wrap(block.Closed, context.Canceled, "metadata service: call given up")
 	case codes.DeadlineExceeded:

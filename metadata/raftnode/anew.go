@@ -169,6 +169,8 @@ func (a *anew) takeBack(ctx context.Context) (block.ClusterID, metadata.Position
 	s := a.fsm.mu.state
 	if s.Cluster().IsZero() {
 		s.Found(c.mu.cluster)
+		a.log.Warn("segment daemons do not store all metadata: cluster settings are back at their defaults (no backup, self-repair on), and quotas and the owners and limits of volumes are gone",
+			"to_do", "set them again with 'sextant cluster set', 'sextant quota set' and 'sextant volume set'")
 	}
 	left, others, err := s.TakeBack(c.mu.put)
 	for _, v := range left {
