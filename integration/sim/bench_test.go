@@ -26,6 +26,10 @@ var (
 	bySteward = family{"steward", (*Faults).takeCare, func(sum Count, n int) bool {
 		return n <= 20 || sum.Cared-sum.Moved >= n/2 && sum.Moved >= n/10
 	}}
+	// byFreezing: faults last, and the oracles of availability judge.
+	byFreezing = family{"frozen", (*Faults).freeze, func(sum Count, n int) bool {
+		return sum.Claims == n && (n <= 50 || sum.Reconnects >= n/4 && sum.Replays >= n/50 && sum.Advised >= n/50 && sum.Cared >= n/10 && sum.Restored >= n/20)
+	}}
 )
 
 // again is the command that repeats a world.
@@ -76,12 +80,12 @@ func (b *bench) run(t *testing.T) {
 	workers.Wait()
 	took := time.Since(start)
 	if w := b.failed; w != nil {
-		t.Errorf("seed %d, world %d: %v\n%v\nrepeat: %s", w.seed, w.seed-b.first+1, w.oracle.violation, w.faults, b.again)
+		t.Errorf("seed %d, world %d: %v\n%v\nrepeat: %s", w.seed, w.seed-b.first+1, w.oracle.violation, w, b.again)
 	}
 	events := 0
 	for i, f := range b.families {
 		t.Logf("%d worlds from seed %d in %v, repair by %s: %s", b.next, b.first, took.Round(time.Millisecond), f.name, b.sums[i])
-		if events += b.sums[i].Events; !f.lively(b.sums[i], int(b.next)) {
+		if events += b.sums[i].Events; b.failed == nil && !f.lively(b.sums[i], int(b.next)) {
 			t.Error("too little happened")
 		}
 	}

@@ -13,6 +13,8 @@ import (
 type conn struct {
 	g *gateway
 	n *node
+	// link takes over sending, dialing and breaking in a frozen world; else it is nil.
+	link *link
 	// life counts connections. What was under way on the one before may
 	// still reach the node until lateUntil, beside what comes by the new one:
 	// the old socket's goroutine may be behind. The gateway reads old ones no more.
@@ -45,6 +47,9 @@ func (c *conn) reachable() bool {
 
 func (c *conn) dial() {
 	w := c.g.w
+	if w.frozen != nil {
+		return // gateway.connect dials the nodes that are needed
+	}
 	w.put(w.now+w.upTo(w.faults.Delay)+time.Millisecond, event{kind: evDial, a: int32(c.g.no), b: int32(c.n.no)})
 }
 
@@ -58,6 +63,12 @@ func (c *conn) dialled() {
 		w.put(w.now+10*time.Millisecond+w.upTo(100*time.Millisecond), event{kind: evDial, a: int32(c.g.no), b: int32(c.n.no)})
 		return
 	}
+	c.establish()
+}
+
+// establish makes the connection.
+func (c *conn) establish() {
+	w := c.g.w
 	c.life++
 	c.n.accepted++
 	c.number, c.boot = c.n.accepted, c.n.identity.boot
@@ -76,6 +87,10 @@ func (c *conn) cut() {
 	if !c.up || c.broken || c.g.dead {
 		return
 	}
+	if c.link != nil {
+		c.link.peerDied()
+		return
+	}
 	c.broken = true
 	c.lateLife, c.lateUntil = c.life, w.now+w.lateness()
 	c.life++ // answers to what was sent before go nowhere
@@ -85,6 +100,10 @@ func (c *conn) cut() {
 // send puts a message on its way to the node.
 func (c *conn) send(m *message) {
 	w := c.g.w
+	if c.link != nil {
+		c.link.carry(m)
+		return
+	}
 	if !c.up || c.broken {
 		w.freeMessage(m)
 		return
@@ -100,6 +119,10 @@ func (c *conn) reply(life uint32, m *message) {
 	w := c.g.w
 	if c.g.dead || life != c.life || c.broken {
 		w.freeMessage(m)
+		return
+	}
+	if c.link != nil {
+		c.link.carry(m)
 		return
 	}
 	m.conn, m.life = c, life

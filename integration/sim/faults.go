@@ -125,6 +125,8 @@ type Faults struct {
 	Steward bool
 	// Sealed: the volume is encrypted.
 	Sealed bool
+	// Frozen: the world judges availability under faults that last (frozen.go).
+	Frozen bool
 }
 
 // maxDrift is what R14's 10 % of drift allow between two clocks.

@@ -29,6 +29,9 @@ type gateway struct {
 	dead   bool
 	// keeper: it only carries changes on, and serves nobody (H1).
 	keeper bool
+	// In a frozen world:
+	host host
+	session
 
 	asleepUntil time.Duration
 	metaApart   time.Duration // it does not reach the metadata service before
@@ -60,6 +63,7 @@ type group struct {
 	nodes     []*node   // by member; nil: the number is free
 	committed block.LSN
 	opened    bool
+	made      time.Duration // when the gateway learnt of it
 	edits     rmw.Edits
 	unread    []*rmw.Item // edits that are to be read
 }
@@ -112,6 +116,10 @@ func (g *gateway) begin(r state.Result, formerFor time.Duration, placed []metada
 		}
 	}
 	g.plan(evTick, g.tickPace)
+	if w.frozen != nil {
+		w.frozen.renew(g)
+		return
+	}
 	g.plan(evClient, w.faults.Pace)
 	g.confirm()
 }
@@ -127,7 +135,7 @@ func (g *gateway) know(cfg metadata.PGConfig) *group {
 	if g.group[i] != nil {
 		return g.group[i]
 	}
-	x := &group{g: g, index: i}
+	x := &group{g: g, index: i, made: g.w.now}
 	x.seat(follows(&quorum.Config{}, cfg), cfg)
 	e := g.epoch
 	empty, unopened := quorum.EmptyWaits(cfg.Born, e, g.emptyUntil, g.knownUntil)
@@ -138,6 +146,9 @@ func (g *gateway) know(cfg metadata.PGConfig) *group {
 		Epoch: e, Quorum: x.quorum, Fresh: cfg.Born == e, EmptyUntil: empty, UnopenedUntil: unopened,
 		Departed: cfg.Departed > 0, Clean: g.clean, Hold: g.w.faults.Hold, Reached: cfg.Reached, GivenUp: cfg.GivenUp,
 		Next: x.next,
+	}
+	if g.w.frozen != nil {
+		x.config.Links = x
 	}
 	x.machine = pg.New(x.config)
 	x.machine.SetRingLimit(g.w.faults.Ring)
@@ -237,7 +248,7 @@ func (g *gateway) tick() {
 		}
 		open = open && x.machine.Phase() == pg.Open
 	}
-	if open && !g.told {
+	if open && !g.told && g.w.frozen == nil {
 		g.told = true
 		g.tickPace = tickSlow
 		g.w.meta.ask(g, false, func() func() { g.w.meta.opened(g.epoch); return func() {} })
@@ -344,6 +355,9 @@ func (x *group) carryOut(fx *pg.Effects) {
 	for i := range fx.Sends {
 		x.send(&fx.Sends[i])
 	}
+	if fx.Waits != 0 {
+		x.await(fx.Waits)
+	}
 	if c := x.machine.Committed(); c != x.committed {
 		w.oracle.committed(x, c)
 		x.committed = c
@@ -389,6 +403,7 @@ func (x *group) send(s *pg.Send) {
 		m.sort = msgWrite
 		for _, r := range s.Records {
 			w.oracle.issued(x, r)
+			m.payload += block.ByteCount(len(r.Payload))
 			m.records = append(m.records, entry{LSN: r.LSN, Prev: r.Prev, Value: x.g.what(r)})
 		}
 	}

@@ -104,6 +104,10 @@ func (gs *gateways) newest() *gateway {
 // died has clients look for another gateway when none is left.
 func (gs *gateways) died() {
 	w := gs.w
+	if w.frozen != nil {
+		w.frozen.gatewayEnded()
+		return
+	}
 	w.after(w.upTo(500*time.Millisecond), func() {
 		if gs.newest() == nil {
 			gs.takeover()

@@ -16,7 +16,7 @@ const (
 // reached answers nothing; that one is down is known at once.
 func (n *node) give(m *message) {
 	w, s := n.w, m.source
-	if s.apart = s.apart || !w.near(m.from.zone, n.zone); s.apart {
+	if s.apart = s.apart || !w.peers(m.from, n); s.apart {
 		return
 	}
 	there := !n.down && !n.failed && s.reaches(n)

@@ -39,7 +39,7 @@ func (r *replica) askPeer() {
 	peer := w.nodes.of(s)
 	w.after(w.delay(w.faults.Delay, n.slow), func() {
 		p := peer.replica(s.ID)
-		if p == nil || p.core == nil || peer.down || peer.failed || !w.near(n.zone, peer.zone) {
+		if p == nil || p.core == nil || peer.down || peer.failed || !w.peers(n, peer) {
 			return
 		}
 		told := pull.Told{Epoch: p.core.Promised(), SCL: p.chain.SCL(), Floor: p.hydration.Lowest(p.chain.Floor()), Usable: !p.core.Unsure() && !p.core.Damaged() && !p.hydration.On}

@@ -39,7 +39,7 @@ func (w *World) heal() {
 		}
 	}
 	w.faults.Late, w.faults.Scrub = 0, min(w.faults.Scrub, scrubAtLeast)
-	if g := w.gateways.newest(); g == nil || g.keeper {
+	if g := w.gateways.newest(); w.frozen == nil && (g == nil || g.keeper) {
 		w.gateways.takeover()
 	}
 }

@@ -67,6 +67,7 @@ type message struct {
 	group    int
 	progress wire.Progress
 	records  []entry
+	payload  block.ByteCount // of the records
 	ack      wire.Ack
 	refuse   *wire.Refuse
 	ok       bool

@@ -8,6 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+	"github.com/sextantdisk/sextant/metadata/raftnode"
 	"github.com/sextantdisk/sextant/metadata/state"
 	"github.com/sextantdisk/sextant/wire"
 )
@@ -22,10 +23,12 @@ var (
 type service struct {
 	w     *World
 	state *state.State
-	next  state.Index
-	ids   uint16        // of segments
-	away  time.Duration // until then nobody reaches it
-	since time.Duration // when the present epoch began
+	// leader applies the commands in a frozen world; else it is nil.
+	leader *raftnode.Standalone
+	next   state.Index
+	ids    uint16        // of segments
+	away   time.Duration // until then nobody reaches it
+	since  time.Duration // when the present epoch began
 
 	backups []stateBackup
 	used    block.VolumeEpoch // up to which epochs were given out before it went back; 0: it has not
@@ -46,6 +49,9 @@ func newService(w *World) *service {
 
 // apply decides a command.
 func (s *service) apply(c *pb.Command) state.Result {
+	if s.leader != nil {
+		return s.leader.Apply(c)
+	}
 	b, err := state.Encode(c)
 	must(err)
 	s.next++
@@ -79,6 +85,10 @@ func (s *service) trip(zone int) time.Duration {
 // ask has do decide at the service, and answer take place at the gateway. With
 // lossy the answer may be lost: the gateway does not learn what was decided.
 func (s *service) ask(g *gateway, lossy bool, do func() (answer func())) {
+	if f := s.w.frozen; f != nil {
+		f.call(g, func() (func(), error) { return do(), nil })
+		return
+	}
 	s.w.after(max(s.trip(g.zone), g.metaApart-s.w.now), func() {
 		answer := do()
 		if lossy && s.w.oneIn(6) {

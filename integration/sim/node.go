@@ -17,6 +17,8 @@ type node struct {
 	name block.NodeID
 	zone int
 	slow bool
+	// address counts how often it has moved.
+	address int
 	// placed is the disk that the metadata service knows this node by, disk
 	// what it has: when that is lost the node comes back with another one.
 	placed, disk block.DiskID

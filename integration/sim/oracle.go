@@ -245,6 +245,9 @@ func (o *oracle) acked(x *group, r *pg.Record) {
 	if !i.committed {
 		o.fail(x.index, "gateway %d acknowledges %v, which is not committed (R7)", x.g.epoch, r.LSN)
 	}
+	if t, ok := r.Owner.(*tenant); ok {
+		t.answered(x, r, true)
+	}
 	newest := o.groups[x.index].newest
 	for b := r.Block; b < r.Block+block.Index(r.Count); b++ {
 		newest[b] = max(newest[b], r.LSN)
@@ -254,6 +257,9 @@ func (o *oracle) acked(x *group, r *pg.Record) {
 // failed: a client was told that r was held too long. It may still appear (B7).
 func (o *oracle) failed(x *group, r *pg.Record) {
 	o.w.Count.Failed++
+	if t, ok := r.Owner.(*tenant); ok {
+		t.answered(x, r, false)
+	}
 	if r.LSN != 0 {
 		o.answered(x, r)
 	}
@@ -296,6 +302,9 @@ func (o *oracle) returned(x *group, r *reading, found block.LSN) {
 	}
 	if found < r.atLeast && x.g.parted == 0 {
 		o.fail(x.index, "gateway %d returned version %v of block %d; %v was acknowledged or returned before the read began (R12, R14)", x.g.epoch, found, r.block, r.atLeast)
+	}
+	if f := o.w.frozen; f != nil {
+		f.tenantOf[x.index].read[x.index] = o.w.now
 	}
 	n := o.groups[x.index].newest
 	n[r.block] = max(n[r.block], found)

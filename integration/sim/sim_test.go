@@ -15,14 +15,14 @@ var (
 	firstFlag = flag.Uint64("sim.first", 0, "from this seed on; 0: from one drawn anew")
 	cpusFlag  = flag.Int("sim.cpus", 1, "so many worlds side by side")
 
-	repairFlag = flag.String("sim.repair", byHand.name, "who has lost copies made anew: hand, steward, or both (two worlds for each seed)")
+	repairFlag = flag.String("sim.repair", byHand.name, "who has lost copies made anew: hand, steward, or both (two worlds for each seed); frozen: worlds whose faults last")
 )
 
 // TestProtocol runs fresh seeds and prints the command that repeats a failure.
 func TestProtocol(t *testing.T) {
-	families, ok := map[string][]family{byHand.name: {byHand}, bySteward.name: {bySteward}, "both": {byHand, bySteward}}[*repairFlag]
+	families, ok := map[string][]family{byHand.name: {byHand}, bySteward.name: {bySteward}, "both": {byHand, bySteward}, byFreezing.name: {byFreezing}}[*repairFlag]
 	if !ok {
-		t.Fatalf("-sim.repair is hand, steward or both, not %q", *repairFlag)
+		t.Fatalf("-sim.repair is hand, steward, both or frozen, not %q", *repairFlag)
 	}
 	if *seedFlag != 0 {
 		for _, f := range families {
@@ -38,7 +38,7 @@ func TestProtocol(t *testing.T) {
 func show(t *testing.T, f family, seed uint64) {
 	w := newWorld(seed, true, f.faults)
 	err := w.Run()
-	fmt.Println(w.faults)
+	fmt.Println(w)
 	for _, line := range w.Trace(*linesFlag) {
 		fmt.Println(line)
 	}

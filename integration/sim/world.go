@@ -23,6 +23,7 @@ type World struct {
 	vault    vault
 	care     caretaker
 	trace    trace
+	frozen   *frozen // nil unless the world judges availability
 	// healed: nothing goes wrong any more.
 	healed  bool
 	quietAt time.Duration        // when clients want nothing more
@@ -44,10 +45,17 @@ type Count struct {
 	Past                               int // how often something came back from the past
 	Cared                              int // how many copies the steward had made anew
 	Moved                              int // how many of them were well
+	// In frozen worlds: connections that a gateway gave up, replays without automatic actions, advised
+	// commands that were run, and claims of status that were tested.
+	Reconnects, Replays, Advised, Claims int
 }
 
 // String lists what happened.
 func (c Count) String() string {
+	if c.Claims > 0 {
+		return fmt.Sprintf("%d events, %d acks, %d reads, %d writes failed, %d faults, %d reconnects, %d copies rebuilt, %d zones left out, %d taken back, %d replays, %d advised commands, %d claims tested",
+			c.Events, c.Acks, c.Reads, c.Failed, c.Chaos, c.Reconnects, c.Cared, c.Reduced, c.Restored, c.Replays, c.Advised, c.Claims)
+	}
 	return fmt.Sprintf("%d events, %d commits, %d acks, %d reads, %d openings of %d takeovers, %d catch-ups by order and %d without, %d writes failed, %d edits, %d zones given up, %d taken back, %d hydrations with %d blocks, %d of %d rotten blocks mended, %d back from the past, %d copies made anew and %d moved by the steward, %d times chaos",
 		c.Events, c.Commits, c.Acks, c.Reads, c.Opens, c.Takeovers, c.CatchUps, c.Gossips, c.Failed, c.Edits, c.Reduced, c.Restored, c.Hydrations, c.Copied, c.Mended, c.Rotten, c.Past, c.Cared-c.Moved, c.Moved, c.Chaos)
 }
@@ -75,6 +83,10 @@ func (c *Count) Add(o Count) {
 	c.GivenUp += o.GivenUp
 	c.Cared += o.Cared
 	c.Moved += o.Moved
+	c.Reconnects += o.Reconnects
+	c.Replays += o.Replays
+	c.Advised += o.Advised
+	c.Claims += o.Claims
 }
 
 const (
@@ -104,6 +116,9 @@ func newWorld(seed uint64, keep bool, change func(*Faults, *rand.Rand)) *World {
 	w.gateways.w, w.care.w = w, w
 	change(&w.faults, rand.New(rand.NewPCG(seed, 8)))
 	w.trace.keep = keep
+	if w.faults.Frozen {
+		w.frozen = newFrozen(w)
+	}
 	w.payload = make([]byte, w.faults.Payload)
 	w.oracle.init(w)
 	w.vault.init(w)
@@ -120,6 +135,10 @@ func newWorld(seed uint64, keep bool, change func(*Faults, *rand.Rand)) *World {
 		w.nodes[i].slow = true
 	}
 	w.meta = newService(w)
+	if w.frozen != nil {
+		w.frozen.boot()
+		return w
+	}
 	if w.faults.Steward {
 		w.care.forget(0)
 		w.care.oversee()
@@ -141,12 +160,24 @@ func newWorld(seed uint64, keep bool, change func(*Faults, *rand.Rand)) *World {
 // Run lets everything go wrong for a while, heals it, and waits until all is
 // well. It returns what was violated.
 func (w *World) Run() error {
-	w.until(w.faults.Run)
+	if w.frozen != nil {
+		w.frozen.run()
+	} else {
+		w.until(w.faults.Run)
+	}
 	if w.oracle.violation == nil {
 		w.heal()
 		w.settle()
 	}
 	return w.oracle.violation
+}
+
+// String describes the world's faults.
+func (w *World) String() string {
+	if w.frozen != nil {
+		return w.frozen.String()
+	}
+	return w.faults.String()
 }
 
 // until lets time pass; it ends early at a violation.

@@ -1,0 +1,226 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+	"github.com/sextantdisk/sextant/metadata/raftnode"
+	"github.com/sextantdisk/sextant/metadata/state"
+)
+
+// A frozen world runs the real leader of the metadata service, without Raft. This file has the daemons' calls
+// to it, and report.go the gateways'. Status, placement, repair and repair workers follow from these calls alone.
+
+// virtualClock shows the world's time to the leader.
+type virtualClock struct{ *timeline }
+
+func (c virtualClock) Now() time.Time         { return time.Unix(1<<30, 0).Add(c.now) }
+func (c virtualClock) Elapsed() time.Duration { return c.now }
+
+func (virtualClock) NewTimer(time.Duration) clock.Timer {
+	panic("sim: the leader waits, and nothing else runs meanwhile")
+}
+
+func (c virtualClock) After(d time.Duration) <-chan time.Time { return c.NewTimer(d).C() }
+
+// every calls do once in a period, from a random moment on, until it returns false.
+func (w *World) every(period time.Duration, do func() bool) {
+	var again func()
+	again = func() {
+		if do() {
+			w.after(period, again)
+		}
+	}
+	w.after(w.upTo(period), again)
+}
+
+// elect starts the leader.
+func (f *frozen) elect() {
+	w := f.w
+	w.meta.must(&pb.Command{Body: &pb.Command_SetLevel{SetLevel: &pb.SetLevel{Level: state.Version}}})
+	var err error
+	w.meta.leader, err = raftnode.NewStandalone(w.meta.state, virtualClock{&w.timeline}, f.proposed)
+	must(err)
+	_, err = w.meta.leader.SetSettings(context.Background(), &pb.SetSettingsRequest{Changes: []*pb.SettingChange{
+		{Name: "repair-after", Value: f.repairAfter.String()}, {Name: "zone-reduce-after", Value: f.reduceAfter.String()},
+	}})
+	must(err)
+	w.every(time.Second, func() bool {
+		if !f.passive() {
+			w.meta.leader.Oversee(context.Background())
+		}
+		return true
+	})
+}
+
+// proposed sees each command before it is committed. It replaces the leader's random segment ids, so that
+// nothing but the seed decides what happens.
+func (f *frozen) proposed(c *pb.Command) {
+	w := f.w
+	renumber := func(s *pb.PlacedSegment) {
+		s.Id = w.meta.newSegment(w.nodes.of(metadata.Segment{Node: block.NodeID(s.GetNode())})).GetId()
+	}
+	for _, s := range c.GetPlacePg().GetSegments() {
+		renumber(s)
+	}
+	if r := c.GetBeginReplace(); r != nil {
+		renumber(r.GetJoining())
+		w.Count.Cared++
+		f.rebuilding(int(r.GetGroup().GetPg()), w.nodes.of(metadata.Segment{Node: block.NodeID(r.GetJoining().GetNode())}))
+	}
+	if c.GetBeginReduce() != nil {
+		f.zoneDue = false
+	}
+	if w.trace.keep && c.GetSetSettings() == nil {
+		w.note(nobody, "the leader proposes %v", c.GetBody())
+	}
+}
+
+// beat sends a daemon's heartbeats, and carries out the replies.
+func (f *frozen) beat(n *node) {
+	w := f.w
+	var greeted metadata.Reached
+	var worker *gateway
+	w.every(metadata.HeartbeatEvery, func() bool {
+		if n.down && worker != nil {
+			worker.kill()
+		}
+		if n.down || !f.network.connects(n.host(), metadataHost) {
+			return !n.gone
+		}
+		h := n.heartbeat()
+		h.Reached, h.Keeps = greeted, (worker == nil || worker.dead) && !n.failed
+		answer, err := w.meta.leader.Heartbeat(context.Background(), metadata.HeartbeatToPB(h))
+		must(err)
+		reply, err := metadata.HeartbeatReplyFromPB(answer)
+		must(err)
+		greeted = f.greet(n, reply.Ask)
+		if len(reply.Drop) > 0 {
+			n.obeySoon()
+		}
+		if !reply.Keep.IsZero() && !f.passive() && !w.healed {
+			worker = f.startGateway(n.host())
+		}
+		return true
+	})
+}
+
+// heartbeat is what segmentd/register.go reports.
+func (n *node) heartbeat() metadata.Heartbeat {
+	h := metadata.Heartbeat{Node: n.name, Disk: n.disk, Boot: n.boot, Capacity: block.TiB, Live: block.ByteCount(len(n.replicas)) * block.GiB}
+	h.Used, h.Health.Flush = h.Live, n.w.faults.Flush
+	if n.full > 0 {
+		h.Used, h.Health.Fullness = h.Capacity/100*95, metadata.DiskFull
+	}
+	if n.stallUntil > n.w.now {
+		h.Health.Flush = slowFlush
+	}
+	if n.failed {
+		h.Health.Failed = "fdatasync: input/output error"
+	}
+	for _, r := range n.replicas {
+		report := metadata.SegmentReport{SegmentRef: metadata.SegmentRef{Volume: volume, PG: block.PGIndex(r.group), Segment: r.id}}
+		switch {
+		case n.failed:
+			report.State = metadata.ReportDiskFailed
+		case r.core != nil && r.hydration.On:
+			report.State = metadata.ReportHydrating
+			h.Health.Pulls.Left += block.MiB
+		case r.pulling():
+			report.State = metadata.ReportCatchingUp
+		default:
+			continue
+		}
+		h.Segments = append(h.Segments, report)
+	}
+	return h
+}
+
+// greet finds out which peers a daemon reaches (H7, L6).
+func (f *frozen) greet(from *node, ask []metadata.NodeAt) (r metadata.Reached) {
+	for _, at := range ask {
+		if n := f.w.nodes.of(metadata.Segment{Node: at.Node}); !n.down && f.network.reaches(from.host(), n) {
+			r.Reached = append(r.Reached, at.Node)
+		} else {
+			r.Missed = append(r.Missed, at.Node)
+		}
+	}
+	return r
+}
+
+// start restarts a daemon, which registers its next start.
+func (f *frozen) start(n *node) {
+	if n.gone || !n.down {
+		return
+	}
+	n.life++ // cancels the restart that crash has scheduled
+	n.identity.begin(f.w)
+	session := n.starts[len(n.starts)-1]
+	n.identity.letIn()
+	f.w.meta.must(&pb.Command{Body: &pb.Command_RegisterNode{RegisterNode: &pb.RegisterNode{
+		Node: string(n.name), Zone: zoneName(n.zone), Address: fmt.Sprintf("10.0.%d.%d:1", n.address, n.no+1), Disk: n.disk[:],
+		Boot: uint64(n.boot), Capacity: uint64(block.TiB), Session: session[:],
+	}}})
+	n.serve()
+}
+
+// addNode adds an empty disk to a zone. It returns nil if the world has no room for one.
+func (f *frozen) addNode(zone int) *node {
+	w := f.w
+	if len(w.nodes) == maxNodes {
+		return nil
+	}
+	n := newNode(w, len(w.nodes))
+	n.zone = zone
+	w.nodes = append(w.nodes, n)
+	w.meta.register(n)
+	for _, g := range w.gateways.all {
+		g.conns = append(g.conns, &conn{g: g, n: n})
+	}
+	n.gossip()
+	f.beat(n)
+	return n
+}
+
+// call has a gateway make a call as soon as it reaches the leader, and again for as long as that is unavailable.
+func (f *frozen) call(g *gateway, do func() (answer func(), err error)) {
+	w := f.w
+	w.after(w.upTo(w.faults.Delay), func() {
+		if g.dead {
+			return
+		}
+		var answer func()
+		err := error(block.Unavailable)
+		if f.network.connects(g.host, metadataHost) {
+			answer, err = do()
+		}
+		switch {
+		case errors.Is(err, block.Unavailable):
+			w.after(metadata.RenewEvery, func() { f.call(g, do) })
+		case err != nil:
+			g.end(err.Error())
+		default:
+			w.after(w.upTo(w.faults.Delay), func() { g.whenAwake(answer) })
+		}
+	})
+}
+
+// nodesOf returns the nodes of some copies of a group.
+func (w *World) nodesOf(cfg metadata.PGConfig, set []int) (all []*node) {
+	for _, k := range set {
+		all = append(all, w.nodes.of(cfg.Segments[k]))
+	}
+	return all
+}
+
+// where returns the nodes that pass a test.
+func (all nodes) where(pass func(*node) bool) nodes {
+	return slices.DeleteFunc(slices.Clone(all), func(n *node) bool { return !pass(n) })
+}

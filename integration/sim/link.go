@@ -1,0 +1,273 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/flow"
+	"github.com/sextantdisk/sextant/volume/pg"
+	"github.com/sextantdisk/sextant/volume/quorum"
+)
+
+const (
+	dialTimeout = 3 * time.Second
+	// lookUpEvery is after how many failed dials a link asks for the daemon's address.
+	lookUpEvery = 4
+)
+
+// link is a conn in a frozen world. It carries out the decisions of package flow, as volume/link.go does.
+type link struct {
+	*conn
+	w       *World
+	running bool // it is connected or dialing
+	address int  // the one that it dials
+	since   time.Duration
+	fails   int
+
+	// Reads have a connection of their own, so that they do not wait behind records.
+	records, acks, reads, data *stream
+
+	waiting flow.Queue[*tenant, *group]
+	serving bool // a call of serve is scheduled
+	watch   flow.Watch
+	heard   bool
+	backoff flow.Backoff
+}
+
+// linkTo returns the gateway's link to a node.
+func (g *gateway) linkTo(n *node) *link {
+	c := g.conns[n.no]
+	if c.link == nil {
+		c.link = &link{conn: c, w: g.w}
+	}
+	return c.link
+}
+
+// connect dials the nodes that the gateway's groups need.
+func (g *gateway) connect() {
+	for _, n := range g.w.nodes {
+		if l := g.linkTo(n); !l.running && l.used() {
+			l.running, l.address = true, n.address
+			l.dial()
+		}
+	}
+}
+
+func (l *link) used() bool {
+	return slices.ContainsFunc(l.g.group, func(x *group) bool { return x != nil && slices.Contains(x.nodes, l.n) })
+}
+
+// paths reports whether packets of the current connection get to the node, and back.
+func (l *link) paths() (there, back bool) {
+	net, stale := &l.w.frozen.network, l.address != l.n.address
+	return !stale && net.carries(l.g.host, l.n.host()) && !net.firewalled(l.n), !stale && net.carries(l.n.host(), l.g.host)
+}
+
+// greet opens a connection, and calls done with the result.
+func (l *link) greet(done func(answered bool)) {
+	w := l.w
+	there, back := l.paths()
+	took := w.upTo(2*w.faults.Delay) + time.Millisecond
+	if !there || !back {
+		took = dialTimeout
+	}
+	w.after(took, func() {
+		if !l.g.dead {
+			done(there && back && !l.n.down)
+		}
+	})
+}
+
+// lookUp asks the metadata service for the daemon's address.
+func (l *link) lookUp() int {
+	if l.w.frozen.network.connects(l.g.host, metadataHost) {
+		return l.n.address
+	}
+	return l.address
+}
+
+func (l *link) dial() {
+	if l.running = l.used(); !l.running {
+		return
+	}
+	l.greet(func(answered bool) {
+		if answered {
+			l.open()
+			return
+		}
+		if l.fails++; l.fails%lookUpEvery == 0 {
+			l.address = l.lookUp()
+		}
+		l.redial(0)
+	})
+}
+
+func (l *link) redial(lasted time.Duration) {
+	l.w.after(l.backoff.Next(lasted, l.w.rng.Float64()), l.dial)
+}
+
+func (l *link) open() {
+	l.records, l.acks, l.reads, l.data = &stream{l: l, toNode: true}, &stream{l: l}, &stream{l: l, toNode: true}, &stream{l: l}
+	l.since, l.fails, l.watch = l.w.now, 0, flow.NewWatch(l.g.now())
+	l.establish()
+	l.check(l.records)
+}
+
+// close ends the connection at the gateway, and dials again.
+func (l *link) close() {
+	if !l.up || l.g.dead {
+		return
+	}
+	if l.w.trace.keep {
+		l.w.note(nobody, "gateway %d closes its connection to node %d", l.g.epoch, l.n.no)
+	}
+	for _, s := range []*stream{l.records, l.acks, l.reads, l.data} {
+		s.close()
+	}
+	l.up, l.waiting = false, flow.Queue[*tenant, *group]{}
+	l.life++
+	l.g.allGroups(l.n, downInput)
+	l.redial(l.w.now - l.since)
+}
+
+// peerDied is the end of the daemon's process. The gateway notices only if the reset reaches it.
+func (l *link) peerDied() {
+	if !l.up || l.broken {
+		return
+	}
+	l.broken = true
+	l.acks.close()
+	l.data.close()
+	if _, back := l.paths(); back {
+		current := l.records
+		l.w.after(l.w.upTo(l.w.faults.Delay), func() {
+			if !current.closed {
+				l.close()
+			}
+		})
+	}
+}
+
+// carry puts a message on the stream that it belongs to.
+func (l *link) carry(m *message) {
+	s := l.records
+	switch m.sort {
+	case msgRead:
+		s = l.reads
+	case msgAck:
+		s = l.acks
+	case msgData:
+		s = l.data
+	}
+	if !l.up || s.closed {
+		l.w.freeMessage(m)
+		return
+	}
+	m.conn, m.life, m.number = l.conn, l.life, l.number
+	s.write(m)
+}
+
+// check runs the progress deadline (L4) until the connection with this stream ends.
+func (l *link) check(current *stream) {
+	l.w.after(flow.CheckEvery, func() {
+		if current.closed || l.g.dead {
+			return
+		}
+		action := l.watch.Check(l.g.now(), l.heard, current.unsent())
+		l.heard = false
+		l.act(action)
+		l.check(current)
+	})
+}
+
+func (l *link) act(action flow.Action) {
+	switch current := l.records; action {
+	case flow.Ping:
+		for _, x := range l.g.group {
+			if m, ok := x.memberOn(l.n); ok && x.stepFor(pg.Input{Kind: pg.Ping, Member: m}).Owed {
+				l.watch.Expect()
+				return
+			}
+		}
+	case flow.Probe:
+		address := l.lookUp()
+		l.greet(func(answered bool) {
+			if current.closed {
+				return
+			}
+			if l.act(l.watch.Probed(answered && address == l.address)); current.closed {
+				l.address = address
+			}
+		})
+	case flow.Reconnect:
+		l.w.frozen.reconnects(l)
+		l.close()
+	}
+}
+
+// serveSoon gives turns to the groups that wait for the link (L1), after the current step has ended.
+func (l *link) serveSoon() {
+	if l.serving || l.waiting.Len() == 0 {
+		return
+	}
+	l.serving = true
+	l.w.after(0, func() {
+		for l.up && !l.g.dead {
+			x, allowance, ok := l.waiting.Next(l.records.unsent())
+			if !ok {
+				break
+			}
+			var sent block.ByteCount
+			if m, ok := x.memberOn(l.n); ok {
+				sent = x.stepFor(pg.Input{Kind: pg.Turn, Member: m, Bytes: allowance}).Sent
+			}
+			if l.up {
+				l.waiting.Charge(sent)
+			}
+		}
+		l.serving = false
+	})
+}
+
+// memberOn returns the member of a group that is on a node. The group may be nil.
+func (x *group) memberOn(n *node) (quorum.Member, bool) {
+	if x == nil || x.g.dead {
+		return 0, false
+	}
+	m := slices.Index(x.nodes, n)
+	return quorum.Member(max(m, 0)), m >= 0
+}
+
+// stepFor is step for callers that need the effects.
+func (x *group) stepFor(in pg.Input) pg.Effects {
+	fx := x.machine.Step(x.g.now(), in)
+	kept := *fx
+	x.carryOut(fx)
+	return kept
+}
+
+// await puts members on the wait lists of their links.
+func (x *group) await(members quorum.Votes) {
+	for m, n := range x.nodes {
+		if members.Has(quorum.Member(m)) {
+			l := x.g.linkTo(n)
+			l.waiting.Add(x.g.w.frozen.tenantOf[x.index], x)
+			l.serveSoon()
+		}
+	}
+}
+
+// Room implements pg.Links.
+func (x *group) Room(m quorum.Member) block.ByteCount {
+	l := x.g.linkTo(x.nodes[m])
+	if !l.up {
+		return 0
+	}
+	return flow.Room(l.records.unsent(), l.waiting.Len() > 0)
+}
+
+// Stalled implements pg.Links.
+func (x *group) Stalled(m quorum.Member) bool {
+	return x.nodes[m] != nil && x.g.linkTo(x.nodes[m]).watch.Stalled()
+}

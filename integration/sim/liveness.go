@@ -1,0 +1,229 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/flow"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// The liveness oracle. Whether a client is eligible follows from the injected faults and the committed
+// membership, never from what the product reports about its health.
+
+const (
+	// grace is how long the product has to adapt to the last change of the faults.
+	grace = 30 * time.Second
+	// progressWithin is how often an eligible client must complete a read and a write in each of its groups.
+	progressWithin = 5 * time.Second
+	// zoneDueAfter is how long no fault must have been in force until every zone has to count again (L10).
+	zoneDueAfter = time.Minute
+	// rebuildWithin is how long a rebuild may stay on a disk that cannot take it while another one could (L9).
+	rebuildWithin = 12 * time.Minute
+)
+
+// progress is what the oracles know about a tenant.
+type progress struct {
+	wrote, read map[int]time.Duration // when a request last completed, by group
+	eligibleAt  time.Duration         // since when it has been eligible
+	slowAt      time.Duration         // when it last depended on a slow disk
+	burstAt     time.Duration         // when it last had a burst in flight
+	failedAt    time.Duration         // when it last got an error
+	cutAt       time.Duration         // when it was last disconnected
+	stalledAt   time.Duration         // when it was last without progress for too long
+}
+
+// usable reports whether the faults let a host write to a node, however slowly.
+func (f *frozen) usable(from host, n *node) bool {
+	return !n.down && !n.failed && n.full == 0 && f.network.reaches(from, n) &&
+		(n.address == 0 || f.network.connects(from, metadataHost)) // or it may not know the new address
+}
+
+// spare returns how many more of some copies may fail before they are no write quorum.
+func (f *frozen) spare(copies nodes, good func(*node) bool) int {
+	return len(copies.where(good)) - whole.Of(len(copies)).Write
+}
+
+// writable reports whether the product has to let the clients' gateway write to a group.
+func (f *frozen) writable(i int, good func(*node) bool) bool {
+	w, x := f.w, f.gateway.group[i]
+	linked := f.network.connects(gatewayHost, metadataHost)
+	cfg, placed := w.meta.config(i)
+	switch {
+	case !placed:
+		return linked && f.placeable(good)
+	case f.promised[i]:
+		return true
+	case x == nil && !linked:
+		return false
+	case !linked:
+		cfg = x.cfg // it cannot learn of changes
+	}
+	writes := func(set []int) bool {
+		copies := nodes(w.nodesOf(cfg, set))
+		return f.spare(copies, func(n *node) bool { return good(n) && f.exists(n, cfg) }) >= 0
+	}
+	if !slices.ContainsFunc(cfg.Sets, func(set []int) bool { return !writes(set) }) {
+		return true
+	}
+	// Otherwise the membership has to change, which takes the metadata service and an open group (L10).
+	switch all := []int{0, 1, 2, 3, 4, 5}; {
+	case !linked || f.passive():
+		return false
+	case cfg.Own && cfg.Reduced() && f.zoneDue:
+		return writes(all)
+	case x == nil || !x.opened:
+		return false
+	case cfg.Reducing():
+		return writes(cfg.Sets[1]) || cfg.Own && writes(cfg.Sets[0]) && f.evident(cfg)
+	default:
+		return cfg.Own && (cfg.Reduced() || cfg.Restoring()) && f.evident(cfg) && (writes(all) || writes(cfg.Sets[0]))
+	}
+}
+
+// exists reports whether a node has its copy of a group, or can create it: that takes the metadata service (R24).
+func (f *frozen) exists(n *node, cfg metadata.PGConfig) bool {
+	return f.network.connects(n.host(), metadataHost) || slices.ContainsFunc(cfg.Segments, func(s metadata.Segment) bool { return n.has(s.ID) })
+}
+
+// evident reports whether the leader can see the nodes of a group as the gateway does. It does not change
+// a group's zones for one gateway's broken network (L6).
+func (f *frozen) evident(cfg metadata.PGConfig) bool {
+	return !slices.ContainsFunc(cfg.Segments, func(s metadata.Segment) bool {
+		n := f.w.nodes.of(s)
+		return f.usable(gatewayHost, n) && !f.network.connects(n.host(), metadataHost)
+	})
+}
+
+// placeable reports whether each zone has two nodes for a new group.
+func (f *frozen) placeable(good func(*node) bool) bool {
+	var in [zones]int
+	for _, n := range f.w.nodes {
+		if good(n) && f.network.connects(n.host(), metadataHost) {
+			in[n.zone]++
+		}
+	}
+	return slices.Min(in[:]) >= members/zones
+}
+
+// placed notes that the leader has placed a group. If it had time to learn about the faults and good nodes
+// to choose from, it cannot excuse itself with the nodes that it chose.
+func (f *frozen) placed(i int) {
+	f.promised[i] = f.w.now >= f.changedAt+grace && f.placeable(f.fast)
+}
+
+func (f *frozen) reachable(n *node) bool { return f.usable(gatewayHost, n) }
+
+func (f *frozen) fast(n *node) bool { return f.reachable(n) && f.slow[n.no] == 0 }
+
+// eligible reports whether a tenant has to be served by the nodes that pass a test.
+func (t *tenant) eligible(good func(*node) bool) bool {
+	f, g := t.f, t.f.gateway
+	if (g.dead || g.epoch != f.w.meta.epoch()) && !f.network.connects(gatewayHost, metadataHost) {
+		return false // it cannot open the volume
+	}
+	return !slices.ContainsFunc(t.groups, func(i int) bool { return !f.writable(i, good) })
+}
+
+// allowance returns how long a request of the tenant may take. Under overload it waits behind its own bytes,
+// at a fair share of the uplink, and behind what L1 lets others queue on each link.
+func (t *tenant) allowance() time.Duration {
+	f, now := t.f, t.f.w.now
+	d, bursting := progressWithin, 0
+	for _, o := range f.tenants {
+		if o.burstAt != 0 && now-o.burstAt <= grace {
+			bursting++
+		}
+	}
+	if bursting > 0 {
+		d += f.network.takes(block.ByteCount(len(f.w.nodes)) * (flow.Limit + socketBuffer))
+	}
+	if t.burstAt != 0 && now-t.burstAt <= grace {
+		d += 2 * f.network.takes(admitted*members*block.ByteCount(bursting))
+	}
+	if t.slowAt != 0 && now-t.slowAt <= grace {
+		d += 3 * slowFlush // one is under way, one creates the copy or fences it, one writes
+	}
+	return d
+}
+
+// dueAt returns from when on the tenant has to be served.
+func (t *tenant) dueAt() time.Duration { return max(t.eligibleAt, t.f.changedAt) + grace }
+
+// failed notes an error or a disconnect.
+func (t *tenant) failed(what string) {
+	w := t.f.w
+	t.failedAt = w.now
+	if w.trace.keep {
+		w.note(nobody, "%v: %s", t, what)
+	}
+	if t.active && !w.healed && w.now >= t.dueAt() && t.eligible(t.f.reachable) {
+		w.oracle.fail(nobody, "liveness: %v has been eligible for %v, and %s", t, w.now-t.dueAt()+grace, what)
+	}
+}
+
+// judge is called every second.
+func (t *tenant) judge() {
+	f, w := t.f, t.f.w
+	if t.inFlight > block.MiB {
+		t.burstAt = w.now
+	}
+	if !t.eligible(f.fast) {
+		if t.eligible(f.reachable) {
+			t.slowAt = w.now
+		} else {
+			t.eligibleAt = w.now
+		}
+	}
+	allowed := t.allowance()
+	for _, i := range t.groups {
+		last := min(t.wrote[i], t.read[i])
+		if w.now-last > allowed {
+			t.stalledAt = w.now
+		}
+		if w.now-max(last, t.dueAt()) > allowed {
+			w.oracle.fail(i, "liveness: %v has been eligible since %v; in group %d it last wrote at %v and read at %v",
+				t, t.dueAt()-grace, i, t.wrote[i], t.read[i])
+		}
+	}
+}
+
+// reconnects is told when a gateway gives up a connection. Neither overload nor a slow disk is a reason (L1, L4).
+func (f *frozen) reconnects(l *link) {
+	f.w.Count.Reconnects++
+	if there, back := l.paths(); there && back && !l.broken && !l.n.failed && f.droppedAt < l.since-lastRetransmit {
+		f.w.oracle.fail(nobody, "liveness: gateway %d closes its connection to node %d, on which nothing was dropped", l.g.epoch, l.n.no)
+	}
+}
+
+// judgeRebuilds fails if a rebuild stays on a disk that cannot take it, although another one could.
+func (f *frozen) judgeRebuilds() {
+	w := f.w
+	for _, cfg := range w.meta.groups() {
+		joining, replaces := cfg.Joining()
+		i := int(cfg.Index)
+		if !replaces || !cfg.Own || f.passive() || w.now-max(f.rebuildAt[i], f.changedAt) < rebuildWithin {
+			continue
+		}
+		target := w.nodes.of(joining)
+		others := w.nodes.where(func(n *node) bool {
+			return n.zone == target.zone && f.fast(n) && f.network.connects(n.host(), metadataHost) &&
+				!slices.ContainsFunc(cfg.Segments, func(s metadata.Segment) bool { return s.Node == n.name })
+		})
+		if len(others) > 0 && f.tenantOf[i].eligibleAt < w.now-rebuildWithin && f.network.connects(gatewayHost, metadataHost) {
+			w.oracle.fail(i, "liveness: group %d has been rebuilding a copy on node %d since %v, and node %d could take it", i, target.no, f.rebuildAt[i], others[0].no)
+		}
+	}
+}
+
+// unserved returns the tenants that were disconnected after the freeze, or got an error or made no progress
+// after the grace period.
+func (f *frozen) unserved() (all []int) {
+	for i, t := range f.tenants {
+		if t.active && (t.cutAt > f.frozeAt || max(t.failedAt, t.stalledAt) > f.frozeAt+grace+t.allowance()) {
+			all = append(all, i)
+		}
+	}
+	return all
+}

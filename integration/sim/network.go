@@ -1,0 +1,62 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+// host is a machine of a frozen world. The first maxNodes run one segment daemon each.
+type host int
+
+const (
+	// gatewayHost runs the gateway that clients use. It has the same zone throughout.
+	gatewayHost host = maxNodes + iota
+	// metadataHost stands for the majority of the metadata service. It is in no zone.
+	metadataHost
+	hosts
+)
+
+func (n *node) host() host { return host(n.no) }
+
+// network knows which packets are dropped. Nobody is told of a drop.
+type network struct {
+	clock *timeline
+	// drops counts the faults that drop what one host sends to another.
+	drops [hosts][hosts]int
+	// firewalls counts those that block a daemon's data port. It can still dial out, and send heartbeats.
+	firewalls [maxNodes]int
+	// uplink is how many bytes of records a host sends in a second, over all its connections.
+	uplink   block.ByteCount
+	idleFrom [hosts]time.Duration
+}
+
+func (net *network) carries(from, to host) bool { return net.drops[from][to] == 0 }
+
+func (net *network) connects(a, b host) bool { return net.carries(a, b) && net.carries(b, a) }
+
+func (net *network) firewalled(n *node) bool { return net.firewalls[n.no] > 0 }
+
+// reaches reports whether a host can connect to a daemon's data port, provided that the daemon runs.
+func (net *network) reaches(from host, n *node) bool {
+	return net.connects(from, n.host()) && !net.firewalled(n)
+}
+
+// takes returns how long the uplink needs for so many bytes.
+func (net *network) takes(size block.ByteCount) time.Duration {
+	return time.Duration(float64(size) / float64(net.uplink) * float64(time.Second))
+}
+
+// occupy queues a transmission on a host's uplink, and returns after how long it is complete.
+func (net *network) occupy(h host, size block.ByteCount) time.Duration {
+	net.idleFrom[h] = max(net.idleFrom[h], net.clock.now) + net.takes(size)
+	return net.idleFrom[h] - net.clock.now
+}
+
+// peers reports whether one daemon can ask another one.
+func (w *World) peers(from, to *node) bool {
+	if w.frozen != nil {
+		return w.frozen.network.reaches(from.host(), to)
+	}
+	return w.near(from.zone, to.zone)
+}

@@ -1,0 +1,259 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// slowFlush is how long a slow disk takes for each flush: longer than any timeout of a link but the last (L4).
+const slowFlush = 12 * time.Second
+
+// forever is longer than any world runs.
+const forever = 1000 * time.Hour
+
+// outage is a fault of a frozen world. It lasts until it is ended: by its timer before the freeze, or by the
+// operator after it.
+type outage struct {
+	what string
+	// nodes are those that it affects; atGateway: it affects the clients' gateway.
+	nodes     nodes
+	atGateway bool
+	drops     bool // packets
+	undo      func()
+	ended     bool
+}
+
+// begin puts a fault in force.
+func (f *frozen) begin(o *outage) *outage {
+	w := f.w
+	if len(f.outages) == 0 && w.now-f.changedAt >= zoneDueAfter {
+		f.zoneDue = true
+	}
+	f.outages = append(f.outages, o)
+	w.Count.Chaos++
+	f.changed(o, "begins")
+	clear(f.promised)
+	return o
+}
+
+// end repairs a fault.
+func (f *frozen) end(o *outage) {
+	if o.ended {
+		return
+	}
+	o.ended = true
+	f.outages = slices.DeleteFunc(f.outages, func(other *outage) bool { return other == o })
+	o.undo()
+	f.changed(o, "ends")
+}
+
+func (f *frozen) changed(o *outage, how string) {
+	if f.changedAt = f.w.now; o.drops {
+		f.droppedAt = f.w.now
+	}
+	if f.w.trace.keep {
+		f.w.note(nobody, "fault %s: %s", how, o.what)
+	}
+}
+
+// endAfter has a fault end by itself, unless the world is frozen by then.
+func (f *frozen) endAfter(d time.Duration, o *outage) {
+	f.w.after(d, func() {
+		if f.frozeAt == 0 {
+			f.end(o)
+		}
+	})
+}
+
+// once is a fault that leaves nothing to repair.
+func (f *frozen) once(what string, do func()) *outage {
+	o := f.begin(&outage{what: what, drops: true, undo: func() {}})
+	do()
+	f.end(o)
+	return o
+}
+
+func (all nodes) String() string {
+	var numbers []int
+	for _, n := range all {
+		numbers = append(numbers, n.no)
+	}
+	return fmt.Sprint("nodes ", numbers)
+}
+
+func (all nodes) hosts() (hs []host) {
+	for _, n := range all {
+		hs = append(hs, n.host())
+	}
+	return hs
+}
+
+// direction says which packets are dropped between two sets of hosts.
+type direction uint8
+
+const (
+	outbound direction = 1 << iota
+	inbound
+	bothWays = outbound | inbound
+)
+
+func (d direction) String() string {
+	return [...]string{outbound: "to", inbound: "from", bothWays: "to and from"}[d]
+}
+
+// drop silently drops packets between two sets of hosts.
+func (f *frozen) drop(o *outage, near, far []host, d direction) *outage {
+	count := func(step int) {
+		for _, a := range near {
+			for _, b := range far {
+				if d&outbound != 0 {
+					f.network.drops[a][b] += step
+				}
+				if d&inbound != 0 {
+					f.network.drops[b][a] += step
+				}
+			}
+		}
+	}
+	count(1)
+	o.drops, o.undo = true, func() { count(-1) }
+	return f.begin(o)
+}
+
+func (f *frozen) dropAtGateway(far nodes, d direction) *outage {
+	return f.drop(&outage{what: fmt.Sprintf("the gateway's packets %v %v are dropped", d, far), nodes: far, atGateway: true}, []host{gatewayHost}, far.hosts(), d)
+}
+
+func (f *frozen) dropBetween(a, b *node, d direction) *outage {
+	return f.drop(&outage{what: fmt.Sprintf("packets of node %d %v node %d are dropped", a.no, d, b.no), nodes: nodes{a, b}}, []host{a.host()}, []host{b.host()}, d)
+}
+
+func (f *frozen) loseMetadata() *outage {
+	return f.drop(&outage{what: "the gateway does not reach the metadata service", atGateway: true}, []host{gatewayHost}, []host{metadataHost}, bothWays)
+}
+
+func (f *frozen) dropHeartbeats(some nodes) *outage {
+	return f.drop(&outage{what: fmt.Sprintf("heartbeats of %v are dropped", some), nodes: some}, some.hosts(), []host{metadataHost}, outbound)
+}
+
+// isolate cuts nodes off from all other hosts. To those it looks like a power failure, or like processes that hang.
+func (f *frozen) isolate(some nodes) *outage {
+	near := some.hosts()
+	var far []host
+	for h := range hosts {
+		if !slices.Contains(near, h) {
+			far = append(far, h)
+		}
+	}
+	return f.drop(&outage{what: fmt.Sprintf("%v are cut off", some), nodes: some}, near, far, bothWays)
+}
+
+// each is a fault that affects some nodes alike. Faults of one kind may overlap, so apply counts them.
+func (f *frozen) each(what string, some nodes, drops bool, apply func(n *node, step int)) *outage {
+	all := func(step int) {
+		for _, n := range some {
+			apply(n, step)
+		}
+	}
+	o := f.begin(&outage{what: fmt.Sprintf("%s: %v", what, some), nodes: some, drops: drops, undo: func() { all(-1) }})
+	all(1)
+	return o
+}
+
+// firewall blocks the data ports of nodes, whose heartbeats go on.
+func (f *frozen) firewall(some nodes) *outage {
+	return f.each("data ports are blocked", some, true, func(n *node, step int) { f.network.firewalls[n.no] += step })
+}
+
+// stop ends daemons, whose connections are reset.
+func (f *frozen) stop(some nodes) *outage {
+	return f.each("daemons are stopped", some, false, func(n *node, step int) {
+		if f.stopped[n.no] += step; f.stopped[n.no] > 0 {
+			n.crash(forever)
+		} else {
+			f.start(n)
+		}
+	})
+}
+
+// restart ends a daemon that runs, and starts it again at once.
+func (f *frozen) restart(n *node) {
+	if !n.down {
+		n.crash(forever)
+		f.start(n)
+	}
+}
+
+// move restarts daemons at new addresses. Nothing answers at the old ones, not even with a reset.
+func (f *frozen) move(some nodes) *outage {
+	return f.once(fmt.Sprintf("%v move to new addresses", some), func() {
+		for _, n := range some {
+			if !n.down {
+				n.address++
+				f.restart(n)
+			}
+		}
+	})
+}
+
+// failDisks has disks fail under daemons that keep running. A restart cures that.
+func (f *frozen) failDisks(some nodes) *outage {
+	return f.each("disks fail", some, false, func(n *node, step int) {
+		if step < 0 {
+			f.restart(n)
+		} else if !n.down {
+			n.failed = true
+		}
+	})
+}
+
+// fillDisks has other programs fill disks.
+func (f *frozen) fillDisks(some nodes) *outage {
+	return f.each("disks are full", some, false, func(n *node, step int) {
+		f.filled[n.no] += step
+		n.full = 2 * min(f.filled[n.no], 1)
+	})
+}
+
+// slowDisks makes each flush take up to slowFlush.
+func (f *frozen) slowDisks(some nodes) *outage {
+	return f.each("flushes take "+slowFlush.String(), some, false, func(n *node, step int) { f.slow[n.no] += step })
+}
+
+// drag keeps the slow disks busy.
+func (f *frozen) drag() {
+	for _, n := range f.w.nodes {
+		if f.slow[n.no] > 0 && n.stallUntil <= f.w.now {
+			n.stallUntil = f.w.now + slowFlush
+		}
+	}
+}
+
+// destroy takes a disk away permanently, if all groups can bear that.
+func (f *frozen) destroy(n *node) *outage {
+	return f.once(fmt.Sprintf("the disk of node %d is destroyed", n.no), n.loseDisk)
+}
+
+// overload has a tenant write as fast as the gateway lets it.
+func (f *frozen) overload(t *tenant) *outage {
+	t.bursts = true
+	return f.begin(&outage{what: fmt.Sprintf("%v bursts", t), undo: func() { t.bursts = false }})
+}
+
+func (f *frozen) killGateway() *outage {
+	return f.once("the gateway is killed", func() { f.changedAt = f.w.now; f.gateway.kill() })
+}
+
+func (f *frozen) changeLeader() *outage {
+	return f.once("another member becomes the leader", f.w.meta.leader.Elect)
+}
+
+// rebuilding is told when the steward begins to rebuild a copy on a node.
+func (f *frozen) rebuilding(group int, on *node) {
+	f.rebuildAt[group] = f.w.now
+	if f.fillsTarget && f.frozeAt == 0 {
+		f.fillsTarget = false
+		f.fillDisks(nodes{on})
+	}
+}

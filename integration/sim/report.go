@@ -1,0 +1,199 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+	"github.com/sextantdisk/sextant/metadata/state"
+	"github.com/sextantdisk/sextant/volume/pg"
+	"github.com/sextantdisk/sextant/volume/quorum"
+)
+
+// What a gateway or a repair worker of a frozen world tells the leader, as volume/ticker.go, lacking.go,
+// opened.go and tend.go do.
+
+const (
+	// newFor is how long the copies of a group have to join before they are reported.
+	newFor = 3 * time.Second
+	// openedPause is how long groups that cannot be opened keep the others from changing.
+	openedPause = 10 * time.Second
+	// workerQuiet is after how long without work a repair worker closes the volume.
+	workerQuiet = 5 * time.Second
+)
+
+// session is what a gateway of a frozen world keeps about its calls to the leader.
+type session struct {
+	began    time.Duration
+	worked   time.Duration // when a repair worker last had something to do
+	asked    []block.NodeID
+	reported bool     // it has told the leader which groups are not open
+	unopened []uint32 // and these were
+	placing  map[int]bool
+}
+
+func (g *gateway) name() string { return fmt.Sprintf("g%d", g.no) }
+
+// startGateway has a host open the volume: for clients, or as a repair worker if a daemon runs there.
+func (f *frozen) startGateway(h host) *gateway {
+	w := f.w
+	g := w.gateways.add()
+	g.host, g.keeper, g.zone, g.tickPace, g.placing = h, h != gatewayHost, f.gatewayZone, 2*tickSlow, map[int]bool{}
+	w.Count.Takeovers++
+	f.call(g, func() (func(), error) {
+		sent := g.now()
+		reply, err := w.meta.leader.OpenVolume(context.Background(), &pb.OpenVolumeRequest{
+			Volume: "v", Gateway: g.name(), Keeper: g.keeper, Unattended: g.keeper, Takeover: !g.keeper, Level: metadata.Level,
+		})
+		if err != nil {
+			return nil, err
+		}
+		v, err := w.meta.state.Volume("v")
+		must(err)
+		placed := w.meta.groups()
+		return func() {
+			g.began, g.worked = w.now, w.now
+			g.begin(state.Result{Volume: v, CleanHandover: reply.GetCleanHandover()}, time.Duration(reply.GetFormerForNs()), placed, sent)
+		}, nil
+	})
+	return g
+}
+
+// renew renews the lease until the gateway ends.
+func (f *frozen) renew(g *gateway) {
+	g.connect()
+	f.w.every(metadata.RenewEvery, func() bool {
+		if !g.dead {
+			g.connect()
+			f.renewOnce(g)
+		}
+		return !g.dead
+	})
+}
+
+func (f *frozen) renewOnce(g *gateway) {
+	w := f.w
+	if !f.network.connects(g.host, metadataHost) {
+		return
+	}
+	g.reportOpened()
+	sent := g.now()
+	reply, err := w.meta.leader.RenewLease(context.Background(), metadata.LeaseReportToPB(g.leaseReport()))
+	if err != nil {
+		g.end(err.Error())
+		return
+	}
+	g.confirmed, g.asked = sent, g.asked[:0]
+	for _, id := range reply.GetAsk() {
+		g.asked = append(g.asked, block.NodeID(id))
+	}
+	for _, m := range reply.GetChanging() {
+		g.worked = w.now
+		g.carryOn(metadata.PGMembership{PG: block.PGIndex(m.GetPg()), Membership: block.MembershipEpoch(m.GetMembership())})
+	}
+	if g.keeper && !g.dead && w.now-g.worked >= workerQuiet {
+		g.close()
+	}
+}
+
+// reportOpened tells the leader which groups are not open, so that the others may change.
+func (g *gateway) reportOpened() {
+	var left []uint32
+	for _, x := range g.group {
+		if x != nil && x.cfg.Born != g.epoch && x.machine.Phase() < pg.Open {
+			left = append(left, uint32(x.index))
+		}
+	}
+	if len(left) > 0 && g.w.now-g.began < openedPause || g.reported && slices.Equal(left, g.unopened) {
+		return
+	}
+	g.reported, g.unopened = true, left
+	// A refusal shows in the renewal, too.
+	_, _ = g.w.meta.leader.OpenDone(context.Background(), &pb.OpenDoneRequest{Volume: volume[:], Epoch: uint32(g.epoch), Unopened: left})
+}
+
+func (g *gateway) leaseReport() metadata.LeaseReport {
+	r := metadata.LeaseReport{
+		Volume: volume, Epoch: g.epoch, Gateway: metadata.GatewayID(g.name()), Unattended: g.keeper, Changing: g.changing(),
+		Lacking: &metadata.Lacking{}, Access: new(metadata.AccessNumber), Reached: g.reached(),
+	}
+	if !g.keeper {
+		r.Clients = []string{""}
+	}
+	for _, x := range g.group {
+		if x != nil {
+			x.report(&r)
+		}
+	}
+	return r
+}
+
+// segmentStates are the states of members as the leader is told them.
+var segmentStates = [...]metadata.SegmentState{
+	pg.Unreachable: metadata.Unreachable, pg.Joining: metadata.CatchingUp, pg.Streaming: metadata.Streaming, pg.Lagging: metadata.Lagging,
+	pg.CatchingUp: metadata.CatchingUp, pg.Refusing: metadata.Unreachable, pg.Full: metadata.Full,
+}
+
+// report adds the copies of the group that are not complete (L5).
+func (x *group) report(r *metadata.LeaseReport) {
+	index, phase := block.PGIndex(x.index), x.machine.Phase()
+	lack := metadata.Lack{Membership: x.cfg.Membership, Copies: 1<<len(x.cfg.Segments) - 1, Opening: x.g.w.now-x.made < newFor}
+	for m, id := range x.quorum.Segments {
+		at := slices.IndexFunc(x.cfg.Segments, func(s metadata.Segment) bool { return s.ID == id })
+		if at < 0 {
+			continue
+		}
+		switch s := x.machine.Member(quorum.Member(m)); {
+		case !s.Complete() && phase != pg.Idle && !lack.Opening:
+			r.Unhealthy = append(r.Unhealthy, metadata.SegmentHealth{PG: index, Segment: id, State: segmentStates[s.State], SCL: s.SCL, Lag: s.Lag, ETA: metadata.ETAUnknown})
+		case s.Complete() && phase == pg.Open && x.cfg.Segments[at].Hydrated:
+			lack.Copies &^= 1 << at
+		}
+	}
+	if lack.Copies != 0 {
+		r.Lacking.Groups = append(r.Lacking.Groups, metadata.GroupLack{PG: index, Lack: lack})
+	}
+}
+
+// reached lists the nodes that the gateway needs and misses, and those that it reaches of the ones it was asked about (L6).
+func (g *gateway) reached() (r metadata.Reached) {
+	for _, n := range g.w.nodes {
+		switch l := g.linkTo(n); {
+		case l.up && l.watch.Answering():
+			if slices.Contains(g.asked, n.name) {
+				r.Reached = append(r.Reached, n.name)
+			}
+		case l.used() && (l.up && l.watch.Stalled() || !l.up && l.fails > 0):
+			r.Missed = append(r.Missed, n.name)
+		}
+	}
+	return r
+}
+
+// place has the leader choose the nodes of a group.
+func (f *frozen) place(g *gateway, i int) {
+	if g.placing[i] {
+		return
+	}
+	g.placing[i] = true
+	f.call(g, func() (func(), error) {
+		_, before := f.w.meta.config(i)
+		_, err := f.w.meta.leader.EnsurePG(context.Background(), &pb.EnsurePGRequest{Volume: volume[:], Epoch: uint32(g.epoch), Pg: uint32(i)})
+		if errors.Is(err, block.NoSpace) {
+			return func() { g.placing[i] = false; f.tenantOf[i].failed(err.Error()) }, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		if !before {
+			f.placed(i)
+		}
+		cfg, _ := f.w.meta.config(i)
+		return func() { g.know(cfg); g.connect() }, nil
+	})
+}

@@ -1,0 +1,166 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+// scenario injects the faults of a frozen world, and lets the time until the freeze pass. Half of the worlds
+// have a random mix. The others aim at a coincidence that a mix would seldom bring about, and add a little of it.
+type scenario struct {
+	name string
+	run  func(*frozen)
+}
+
+var (
+	mix   = scenario{"mix", (*frozen).mix}
+	aimed = []scenario{
+		{"burst", (*frozen).burst},
+		{"silence", (*frozen).silence},
+		{"new nodes behind a firewall", (*frozen).firewalledNewcomers},
+		{"repair without the gateway", (*frozen).repairWithoutGateway},
+		{"rebuild on a disk that fills", (*frozen).rebuildOnFullDisk},
+		{"one zone after another", (*frozen).zoneAfterZone},
+		{"a zone and a disk", (*frozen).zoneAndDisk},
+	}
+)
+
+func (f *frozen) pass(d time.Duration) { f.w.until(f.w.now + d) }
+
+// some returns up to most random nodes, at least one.
+func (f *frozen) some(most int) (chosen nodes) {
+	w := f.w
+	for _, i := range w.rng.Perm(len(w.nodes))[:1+w.rng.IntN(min(most, len(w.nodes)))] {
+		chosen = append(chosen, w.nodes[i])
+	}
+	return chosen
+}
+
+func (f *frozen) zone(z int) nodes {
+	return f.w.nodes.where(func(n *node) bool { return n.zone == z%zones })
+}
+
+// takeOut makes nodes unusable in one of the ways that there are.
+func (f *frozen) takeOut(some nodes) *outage {
+	return pick(f.w.rng, f.stop, f.isolate, f.firewall, f.failDisks)(some)
+}
+
+// inject begins a random fault, which lasts from 1 to 120 s unless the world is frozen before.
+func (f *frozen) inject() {
+	rng := f.w.rng
+	way := pick(rng, outbound, inbound, bothWays)
+	o := pick(rng,
+		func() *outage { return f.dropAtGateway(f.some(1), way) },
+		func() *outage { return f.dropAtGateway(f.some(maxNodes), way) },
+		func() *outage { return f.dropBetween(f.some(1)[0], f.some(1)[0], way) },
+		func() *outage { return f.dropHeartbeats(f.some(3)) },
+		func() *outage { return f.takeOut(f.some(2)) },
+		func() *outage { return f.takeOut(f.some(2)) },
+		func() *outage { return f.takeOut(f.zone(rng.IntN(zones))) },
+		func() *outage { return f.move(f.some(maxNodes)) },
+		func() *outage { return f.fillDisks(f.some(2)) },
+		func() *outage { return f.slowDisks(f.some(3)) },
+		func() *outage { return f.destroy(f.some(1)[0]) },
+		f.loseMetadata, f.killGateway, f.changeLeader,
+	)()
+	f.endAfter(between(rng, time.Second, 120*time.Second), o)
+}
+
+// stir injects up to so many random faults, a few seconds apart.
+func (f *frozen) stir(most int) {
+	for range f.w.rng.IntN(most + 1) {
+		f.pass(between(f.w.rng, 100*time.Millisecond, 20*time.Second))
+		f.inject()
+	}
+}
+
+func (f *frozen) mix() {
+	f.inject()
+	f.stir(7)
+	f.pass(between(f.w.rng, 100*time.Millisecond, 30*time.Second))
+}
+
+// burst overloads a narrow uplink that several volumes share. It moves about 1 GiB, or goes on for the
+// whole frozen phase.
+func (f *frozen) burst() {
+	rng := f.w.rng
+	f.network.uplink = pick[block.ByteCount](rng, 100, 400, 1000) * 1e6 / 8
+	f.bulk = make([]byte, pick(rng, 256*block.KiB, block.MiB))
+	for _, t := range f.tenants[:1+rng.IntN(2)] {
+		f.overload(t)
+	}
+	if rng.IntN(3) == 0 {
+		f.slowDisks(f.some(2))
+	}
+	f.stir(1)
+	f.pass(f.w.upTo(10 * time.Second))
+}
+
+// silence drops the gateway's packets for long, or moves its nodes, and freezes just after that.
+func (f *frozen) silence() {
+	rng := f.w.rng
+	o := f.dropAtGateway(f.some(maxNodes), pick(rng, outbound, inbound, bothWays))
+	f.pass(time.Second + f.w.upTo(119*time.Second))
+	if rng.IntN(2) == 0 {
+		f.move(f.some(maxNodes))
+	}
+	if rng.IntN(3) > 0 {
+		f.end(o)
+	}
+}
+
+// firewalledNewcomers adds a node to each zone that sends heartbeats, and that nobody reaches.
+func (f *frozen) firewalledNewcomers() {
+	var added nodes
+	for z := range zones {
+		added = append(added, f.addNode(z))
+	}
+	f.firewall(added)
+	f.stir(1)
+}
+
+// repairWithoutGateway needs a repair while the gateway serves its clients without the metadata service.
+func (f *frozen) repairWithoutGateway() {
+	n := f.some(1)[0]
+	f.addNode(n.zone)
+	f.loseMetadata()
+	f.destroy(n)
+	f.stir(1)
+	f.frozenFor = 3 * time.Minute
+}
+
+// rebuildOnFullDisk fills the disk that is to take a lost copy.
+func (f *frozen) rebuildOnFullDisk() {
+	n := f.w.nodes[f.w.rng.IntN(members)]
+	f.addNode(n.zone)
+	f.fillsTarget = true
+	f.destroy(n)
+	f.pass(f.repairAfter + 20*time.Second)
+	f.addNode(n.zone)
+	f.frozenFor = rebuildWithin + time.Minute
+}
+
+// zoneAfterZone loses a zone until groups go on without it, and another one after it is back.
+func (f *frozen) zoneAfterZone() {
+	rng := f.w.rng
+	z := rng.IntN(zones)
+	o := f.takeOut(f.zone(z))
+	f.pass(f.reduceAfter + f.w.upTo(40*time.Second))
+	f.end(o)
+	f.pass(between(rng, time.Second, 2*zoneDueAfter))
+	f.takeOut(f.zone(z + 1))
+	if rng.IntN(2) == 0 {
+		f.killGateway()
+	}
+}
+
+// zoneAndDisk loses a disk and another zone, so that only a reduction brings writes back.
+func (f *frozen) zoneAndDisk() {
+	n := f.some(1)
+	f.takeOut(n)
+	f.pass(f.w.upTo(10 * time.Second))
+	f.takeOut(f.zone(n[0].zone + 1))
+	f.stir(1)
+	f.frozenFor = pick(f.w.rng, f.frozenFor, 3*time.Minute)
+}

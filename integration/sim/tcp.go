@@ -1,0 +1,120 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+// What Linux does with a TCP connection whose packets are dropped.
+const (
+	firstRetransmit = 200 * time.Millisecond
+	lastRetransmit  = 120 * time.Second
+	tcpGivesUp      = 15 * time.Minute
+	// congestionWindow is how many messages still arrive when only their acknowledgements are dropped.
+	congestionWindow = 4
+	// socketBuffer is how much the kernel takes from a sender before the network has carried it.
+	socketBuffer = block.MiB
+	// receiveBuffer is how many messages a daemon takes while it waits for a flush.
+	receiveBuffer = 8
+	windowProbe   = 200 * time.Millisecond
+	frameHeader   = 100
+)
+
+// stream is one direction of a TCP connection in a frozen world. Unlike a plain conn it has limited
+// capacity, and it reports nothing when packets are dropped: it retransmits with exponential backoff.
+type stream struct {
+	l        *link
+	toNode   bool
+	queue    []*message
+	bytes    block.ByteCount // in queue
+	busy     bool            // a timer will call pump
+	backoff  time.Duration
+	stuckFor time.Duration
+	unacked  int
+	arrives  time.Duration // when the last message does
+	closed   bool
+}
+
+// unsent returns the bytes that the socket has not taken yet.
+func (s *stream) unsent() block.ByteCount { return s.bytes - min(s.bytes, socketBuffer) }
+
+func (s *stream) write(m *message) {
+	s.queue = append(s.queue, m)
+	s.bytes += m.payload + frameHeader
+	s.pump()
+}
+
+func (s *stream) close() {
+	for _, m := range s.queue {
+		s.l.w.freeMessage(m)
+	}
+	s.queue, s.bytes, s.closed = nil, 0, true
+}
+
+// pump transmits messages until it has to wait.
+func (s *stream) pump() {
+	l, w := s.l, s.l.w
+	for len(s.queue) > 0 && !s.busy && !l.g.dead {
+		there, back := l.paths()
+		if !s.toNode {
+			there, back = back, there
+		}
+		switch {
+		case !there || !back && s.unacked >= congestionWindow:
+			s.retransmit()
+		case l.broken && back && s.toNode:
+			l.close() // the peer's kernel answers with a reset
+		case s.toNode && s == l.records && l.n.stallUntil > w.now && len(l.n.log.queue) >= receiveBuffer:
+			s.wait(windowProbe, func() {})
+		default:
+			if s.unacked++; back {
+				s.unacked, s.backoff, s.stuckFor = 0, 0, 0
+			}
+			s.transmit()
+		}
+	}
+}
+
+func (s *stream) retransmit() {
+	s.backoff = min(max(2*s.backoff, firstRetransmit), lastRetransmit)
+	s.stuckFor += s.backoff
+	s.wait(s.backoff, func() {
+		if s.stuckFor >= tcpGivesUp && s.toNode {
+			s.l.close()
+		}
+	})
+}
+
+// transmit sends the first message. All streams of a gateway take turns on its uplink.
+func (s *stream) transmit() {
+	size := s.queue[0].payload
+	if !s.toNode || size == 0 {
+		s.deliver()
+		return
+	}
+	s.wait(s.l.w.frozen.network.occupy(s.l.g.host, size), s.deliver)
+}
+
+func (s *stream) deliver() {
+	l, w, m := s.l, s.l.w, s.queue[0]
+	s.queue, s.bytes = s.queue[1:], s.bytes-m.payload-frameHeader
+	s.arrives = max(s.arrives, w.now+w.upTo(w.faults.Delay))
+	w.put(s.arrives, event{kind: evArrive, a: m.no})
+	switch s {
+	case l.acks:
+		l.heard = true
+	case l.records:
+		l.serveSoon()
+	}
+}
+
+func (s *stream) wait(d time.Duration, then func()) {
+	s.busy = true
+	s.l.w.after(d, func() {
+		if s.busy = false; !s.closed {
+			then()
+			s.pump()
+		}
+	})
+}
