@@ -189,6 +189,13 @@ const (
 	SocketIsHealth  Mutant = "socket-is-health"  // a copy counts as complete while its connection is open (L5)
 )
 
+// The mutants of block repair and of giving up copies.
+const (
+	SumNamesVersion Mutant = "sum-names-version" // any version with the right checksum repairs a block (L8)
+	SpanOffChain    Mutant = "span-off-chain"    // a peer takes every LSN up to its SCL to be on its chain (L8)
+	TrustSkipsOut   Mutant = "trust-skips-out"   // copies that are left out are ignored when others are given up (L12)
+)
+
 // OfLogStore lists the mutants that the log store's crash tests hunt.
 func OfLogStore() []Mutant {
 	return []Mutant{
@@ -278,6 +285,7 @@ func OfBackup() []Mutant {
 // OfAvailability lists the mutants of the L and U rules.
 func OfAvailability() []Mutant {
 	return []Mutant{
+		SumNamesVersion, SpanOffChain, TrustSkipsOut,
 		CloseOnQueue, OneVolumeFirst, HoldCountsQueue, NoAllowance, NoDeadline, SocketIsHealth,
 		AnyRoleIsClient, NameIsCertificate,
 	}
