@@ -73,7 +73,8 @@ var table = map[string]place{
 		why: "TLS that never waits in the middle of a write, for clients and segments alike"},
 	"internal/clock": {level: 0, third: []string{unixPath},
 		why: "time as an interface; the only place that reads the machine's clock for the core; unix: CLOCK_BOOTTIME"},
-	"internal/times": {level: 0, may: []string{"internal/block"}, why: "times as people type them, in commands and on pages"},
+	"internal/tunnel": {level: 0, why: "both ends of a relayed connection copy bytes in the same way"},
+	"internal/times":  {level: 0, may: []string{"internal/block"}, why: "times as people type them, in commands and on pages"},
 	"internal/invariant": {level: 0, may: []string{"internal/block"},
 		why: "assertions are called from everywhere"},
 	"internal/mutant":      {level: 0, pure: false, why: "a rule can be broken anywhere"},
@@ -144,7 +145,7 @@ var table = map[string]place{
 		why: "which figures may be changed is one table, for members and commands alike"},
 	"metadata/access": {level: 1, may: []string{"internal/block", "internal/mutant", "internal/secret", "internal/trust", "metadata/metadatapb"}, third: []string{grpcPath}, noFiles: true, typed: true,
 		why: "who may make which call is one table, whatever the calls do"},
-	"metadata": {level: 1, may: append([]string{"internal/trust", "metadata/access", "metadata/metadatapb", "metadata/setting"}, nouns...),
+	"metadata": {level: 1, may: append([]string{"internal/tunnel", "internal/trust", "metadata/access", "metadata/metadatapb", "metadata/setting"}, nouns...),
 		third: []string{grpcPath, protobufPath, genprotoPath, uuidPath}, noFiles: true, typed: true,
 		why: "commands, results and client are what others see of the metadata service"},
 	"s3sync/objstore": {level: 1, may: nouns, noFiles: true, typed: true,
@@ -220,7 +221,7 @@ var table = map[string]place{
 		why: "clusters that are looked at, and do not exist"},
 
 	// Level 3: running it.
-	"metadata/raftnode": {level: 3, may: append([]string{"internal/descriptors", "internal/secret", "internal/takeover", "internal/trust", "internal/vfs", "metadata", "metadata/access", "metadata/metadatapb", "metadata/setting", "metadata/state", "metadata/placement", "metadata/advice", "metadata/upkeep", "metadata/steward"}, nouns...),
+	"metadata/raftnode": {level: 3, may: append([]string{"internal/tunnel", "internal/descriptors", "internal/secret", "internal/takeover", "internal/trust", "internal/vfs", "metadata", "metadata/access", "metadata/metadatapb", "metadata/setting", "metadata/state", "metadata/placement", "metadata/advice", "metadata/upkeep", "metadata/steward"}, nouns...),
 		third: []string{"github.com/hashicorp/raft", "github.com/hashicorp/raft-boltdb/v2", "go.etcd.io/bbolt",
 			"github.com/hashicorp/go-hclog", "github.com/hashicorp/go-metrics", grpcPath, protobufPath, genprotoPath, zstdPath, uuidPath, syncPath, "golang.org/x/net/netutil"},
 		typed: true,
