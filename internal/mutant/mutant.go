@@ -196,6 +196,11 @@ const (
 	TrustSkipsOut   Mutant = "trust-skips-out"   // copies that are left out are ignored when others are given up (L12)
 )
 
+// Mutants of the path to the metadata leader.
+const (
+	NoRelay Mutant = "no-relay" // members do not relay connections to the leader (L14)
+)
+
 // OfLogStore lists the mutants that the log store's crash tests hunt.
 func OfLogStore() []Mutant {
 	return []Mutant{
@@ -285,6 +290,7 @@ func OfBackup() []Mutant {
 // OfAvailability lists the mutants of the L and U rules.
 func OfAvailability() []Mutant {
 	return []Mutant{
+		NoRelay,
 		SumNamesVersion, SpanOffChain, TrustSkipsOut,
 		CloseOnQueue, OneVolumeFirst, HoldCountsQueue, NoAllowance, NoDeadline, SocketIsHealth,
 		AnyRoleIsClient, NameIsCertificate,
