@@ -311,6 +311,11 @@ type Node struct {
 	Health  DiskHealth
 	// Slow: its disk is far slower than others of its zone (H27). Clients are told in Problems.
 	Slow bool
+	// Unreachable: it sends heartbeats, but no witness can connect to it (L6). As Slow.
+	Unreachable bool
+	// Untried and Missed are set only while a group is placed. Untried: no witness has confirmed that it accepts
+	// connections. Missed: the gateway that asks for the group has failed to reach it.
+	Untried, Missed bool
 	// Level is that of the heartbeats; not told to clients. Outdated: there are encrypted volumes, and the daemon
 	// cannot keep them, so it gets no new copies.
 	Level    uint32
@@ -322,6 +327,10 @@ type Node struct {
 	// Revoked: since it was heard last, somebody has called with a certificate of it that was revoked. As Slow.
 	Revoked bool
 }
+
+// Usable reports whether the node sends heartbeats, has a working disk and can be reached (L6). Placement, repair,
+// zone reduction and status all use this definition.
+func (n *Node) Usable() bool { return n.Up && n.Health.Failed == "" && !n.Unreachable }
 
 // Copies counts the copies that would be lost with the node, those of volumes that can be had back among them (H24).
 func (n *Node) Copies() int { return n.Segments - n.Departed + n.Trashed }

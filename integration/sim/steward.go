@@ -184,10 +184,17 @@ func (c *caretaker) judge(p *steward.Plan, nodes []metadata.Node) {
 	}
 	for i := range p.Reduce {
 		r := &p.Reduce[i]
+		rest, complete := 0, 0
 		for k, s := range r.PG.Segments {
-			if s.Zone != r.Zone && c.lacking[r.PG.Index].Copies&(1<<k) != 0 {
-				w.oracle.fail(int(r.PG.Index), "zone %s is left out, and the copy on node %s is not complete (H28)", r.Zone, s.Node)
+			if s.Zone == r.Zone {
+				continue
 			}
+			if rest++; c.lacking[r.PG.Index].Copies&(1<<k) == 0 {
+				complete++
+			}
+		}
+		if complete < whole.Of(rest).Write {
+			w.oracle.fail(int(r.PG.Index), "zone %s is left out, and only %d other copies are complete (L10)", r.Zone, complete)
 		}
 	}
 	for _, id := range p.GiveUp {
@@ -233,14 +240,14 @@ func (c *caretaker) hear(g *gateway, lacking map[block.PGIndex]metadata.Lack) {
 	w := c.w
 	c.told, c.epoch, c.lacking = w.now, g.epoch, lacking
 	var said metadata.Reached
-	for _, id := range c.watch.Ask() {
+	for _, id := range c.watch.AskGateway(metadata.GatewayID(fmt.Sprintf("g%d", g.no))) {
 		if g.conns[w.nodes.of(metadata.Segment{Node: id}).no].up {
 			said.Reached = append(said.Reached, id)
 		} else {
 			said.Missed = append(said.Missed, id)
 		}
 	}
-	c.watch.Hear(w.now, said)
+	c.watch.HearGateway(w.now, metadata.GatewayID(fmt.Sprintf("g%d", g.no)), said)
 }
 
 // uncared says which copy on a disk that is gone has not been made anew, in a world that was healed.

@@ -21,10 +21,32 @@ func UpTo(n metadata.Node) int { return cmp.Or(n.PlaceUpTo, int(setting.PlaceUpT
 // MaxSilent. Error kinds: NoSpace: too many nodes are too full; Unavailable:
 // nodes or zones are missing, the message says where.
 func Choose(nodes []metadata.Node, q metadata.Quorum) ([]block.NodeID, error) {
-	if best := assign(byZone(nodes, eligible), state.Spread(q.Copies)); best.cost.silent <= MaxSilent(q) {
-		return best.nodes, nil
+	spread := state.Spread(q.Copies)
+	best := assign(byZone(nodes, eligible), spread)
+	if best.cost.silent > MaxSilent(q) {
+		return nil, shortage(nodes, q)
 	}
-	return nil, shortage(nodes, q)
+	// Untried nodes take their share as long as the others are a write quorum (L6).
+	if Doubtful(nodes, best.nodes) > MaxSilent(q) {
+		wary := slices.Clone(nodes)
+		for i := range wary {
+			wary[i].Missed = wary[i].Missed || wary[i].Untried
+		}
+		if safe := assign(byZone(wary, eligible), spread); Doubtful(nodes, safe.nodes) <= MaxSilent(q) {
+			return safe.nodes, nil
+		}
+	}
+	return best.nodes, nil
+}
+
+// Doubtful counts the chosen nodes that are unusable, untried, or missed by the gateway.
+func Doubtful(nodes []metadata.Node, chosen []block.NodeID) (count int) {
+	for i := range nodes {
+		if n := &nodes[i]; (!n.Usable() || n.Untried || n.Missed) && slices.Contains(chosen, n.ID) {
+			count++
+		}
+	}
+	return count
 }
 
 // MaxSilent is how many nodes of a choice may be silent: so many that the
@@ -47,22 +69,22 @@ type candidate struct {
 	cost    cost
 }
 
-// cost is what makes a choice bad: its silent nodes, then those that share a machine with
-// another one of the choice in their zone (H10), then its load.
+// cost is what makes a choice bad: its silent nodes, then those that the gateway has missed, then those that
+// share a machine with another one of the choice in their zone (H10), then its load.
 type cost struct {
-	silent, shared int
-	load           float64
+	silent, missed, shared int
+	load                   float64
 }
 
 // impossible is more than any choice costs, and stays that when added to.
 var impossible = cost{silent: math.MaxInt32}
 
 func (c cost) plus(d cost) cost {
-	return cost{c.silent + d.silent, c.shared + d.shared, c.load + d.load}
+	return cost{c.silent + d.silent, c.missed + d.missed, c.shared + d.shared, c.load + d.load}
 }
 
 func (c cost) compare(d cost) int {
-	return cmp.Or(cmp.Compare(c.silent, d.silent), cmp.Compare(c.shared, d.shared), cmp.Compare(c.load, d.load))
+	return cmp.Or(cmp.Compare(c.silent, d.silent), cmp.Compare(c.missed, d.missed), cmp.Compare(c.shared, d.shared), cmp.Compare(c.load, d.load))
 }
 
 // cost is that of the n best nodes together, impossible if there are not so
@@ -96,6 +118,8 @@ func byZone(nodes []metadata.Node, pass func(metadata.Node) bool) []zone {
 		c := candidate{id: n.ID, machine: machineOf(&n), cost: cost{load: load(n, mean)}}
 		if Silent(n) {
 			c.cost.silent = 1
+		} else if n.Missed {
+			c.cost.missed = 1
 		}
 		zones[at].nodes = append(zones[at].nodes, c)
 	}

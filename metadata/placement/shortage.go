@@ -15,9 +15,10 @@ import (
 const listedMax = 6
 
 const (
-	isDown   = "is down"
-	isFailed = "has a failed disk"
-	isFull   = "is too full"
+	isDown        = "is down"
+	isFailed      = "has a failed disk"
+	isFull        = "is too full"
+	isUnreachable = "is unreachable"
 )
 
 // unusable says why a node takes no new segment, or nothing. A node that is
@@ -34,6 +35,8 @@ func unusable(n metadata.Node) string {
 		return isDown
 	case n.Health.Failed != "":
 		return isFailed
+	case n.Unreachable:
+		return isUnreachable
 	}
 	return ""
 }
@@ -47,12 +50,11 @@ func Full(n metadata.Node) bool {
 // eligible tells whether a node may be chosen, if only as the last resort.
 func eligible(n metadata.Node) bool {
 	why := unusable(n)
-	return why == "" || why == isDown || why == isFailed
+	return why == "" || why == isDown || why == isFailed || why == isUnreachable
 }
 
-// Silent tells that a node takes nothing now: it is not heard, or its disk has
-// failed. Either may end, by a start or by a replacement of the copies.
-func Silent(n metadata.Node) bool { return !n.Up || n.Health.Failed != "" }
+// Silent reports whether a node is not usable (L6). That may end, by a start or by a replacement of the copies.
+func Silent(n metadata.Node) bool { return !n.Usable() }
 
 // active reports whether a node would take copies if it had room.
 func active(n metadata.Node) bool { return n.State == metadata.NodeActive && !n.Outdated }

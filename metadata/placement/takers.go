@@ -12,7 +12,8 @@ import (
 // Takers are the nodes that may take copies now. They are sorted once for many groups.
 type Takers struct {
 	zones []zone
-	at    map[block.NodeID]place // of all nodes
+	at    map[block.NodeID]place  // of all nodes
+	pass  func(block.NodeID) bool // nil: all of them
 }
 
 // NewTakers sorts the nodes that can take copies, and of which pass says that they may.
@@ -28,6 +29,11 @@ func NewTakers(nodes []metadata.Node, pass func(*metadata.Node) bool) *Takers {
 		})
 	}
 	return t
+}
+
+// Where returns the takers that satisfy pass.
+func (t *Takers) Where(pass func(block.NodeID) bool) *Takers {
+	return &Takers{zones: t.zones, at: t.at, pass: pass}
 }
 
 // Remove takes a node out: it has enough to do.
@@ -90,7 +96,7 @@ func (t *Takers) split(pg metadata.PGConfig, leaving block.SegmentID, joins func
 		}
 		for _, c := range z.nodes {
 			switch {
-			case slices.Contains(holds, c.id), !may(z.name, c.id):
+			case slices.Contains(holds, c.id), !may(z.name, c.id), t.pass != nil && !t.pass(c.id):
 			case slices.Contains(stay, place{z.name, c.machine}):
 				shared = append(shared, c.id)
 			default:

@@ -24,7 +24,7 @@ func (k *knowledge) doubts(nodes []metadata.Node, volumes []steward.Volume) (all
 	}
 	groups, away, missing := make(map[groupOf]map[block.SegmentID]bool), make(map[block.NodeID]bool), k.missing(nodes)
 	for i := range nodes {
-		if n := &nodes[i]; !n.Up || n.Health.Failed != "" {
+		if n := &nodes[i]; !n.Usable() {
 			away[n.ID] = true
 			continue
 		}

@@ -41,6 +41,8 @@ func troubles(nodes []metadata.Node, members []metadata.Member) map[string]strin
 			what = "is emptied: all its copies are on other nodes"
 		case !n.Up:
 			what = "is silent"
+		case n.Unreachable:
+			what = "is unreachable, though it sends heartbeats"
 		}
 		now["node "+string(n.ID)] = what
 	}

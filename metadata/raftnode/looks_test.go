@@ -185,7 +185,7 @@ func TestRoundLetsOthersGoOn(t *testing.T) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	n.fsm.view(func(*state.State) {
-		others.Go(func() { o.hear(metadata.Reached{}) })
+		others.Go(func() { o.askGateway("g1", metadata.Reached{}) })
 		others.Go(func() {
 			n.fsm.mu.Lock()
 			defer n.fsm.mu.Unlock()

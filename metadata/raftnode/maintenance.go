@@ -51,7 +51,7 @@ func (k *knowledge) mayStop(id block.NodeID) error {
 	missing := k.missing(nodes)
 	for _, node := range nodes {
 		switch {
-		case !node.Up || node.Health.Failed != "":
+		case !node.Usable():
 			lost[node.ID] = true
 		case node.Maintenance > 0 && node.ID != id:
 			lost[node.ID] = true

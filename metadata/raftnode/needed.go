@@ -49,13 +49,13 @@ func (k *knowledge) anyOn(id block.VolumeID, kind func(block.NodeID) bool) bool 
 	return on > 0
 }
 
-// needed are the nodes that are down, or whose disks have failed, with copies that some
+// needed are the unusable nodes with copies that some
 // group cannot do without: the others are fewer than a write quorum, so no change of the
 // group could begin.
 func (k *knowledge) needed(nodes []metadata.Node, volumes []metadata.VolumeStatus) map[block.NodeID]bool {
 	lost := make(map[block.NodeID]bool)
 	for _, node := range nodes {
-		if !node.Up || node.Health.Failed != "" {
+		if !node.Usable() {
 			lost[node.ID] = true
 		}
 	}

@@ -112,7 +112,7 @@ func (k *knowledge) ill(nodes []metadata.Node, missing map[block.SegmentID]bool,
 	ill := ill{behind: make(map[block.VolumeID]map[block.PGIndex]metadata.Lack)}
 	for _, n := range nodes {
 		switch {
-		case n.Health.Failed != "", n.Health.Fullness >= metadata.DiskFull: // it takes no writes, whoever makes them
+		case n.Health.Failed != "", n.Unreachable, n.Health.Fullness >= metadata.DiskFull: // it takes no writes, whoever makes them
 			away[n.ID] = true
 		case n.Maintenance > 0 && (n.Up || excused):
 			planned[n.ID] = true

@@ -37,20 +37,21 @@ func (s *forGateways) EnsurePG(ctx context.Context, req *pb.EnsurePGRequest) (*p
 func (s *forGateways) ensureOnce(ctx context.Context, id block.VolumeID, epoch block.VolumeEpoch, index block.PGIndex) (pg metadata.PGConfig, err error) {
 	var placed bool
 	var quorum metadata.Quorum
+	var gateway metadata.GatewayID
 	s.fsm.view(func(st *state.State) {
 		if err = st.CheckOwner(id, epoch); err != nil {
 			return
 		}
 		pg, placed, err = st.Group(id, index)
 		if v, e := st.Volume(id.String()); e == nil {
-			quorum = v.Quorum
+			quorum, gateway = v.Quorum, v.Gateway
 		}
 	})
 	if err != nil || placed {
 		return pg, err
 	}
 	var young bool
-	look := func() []metadata.Node { return s.nodes(false) }
+	look := func() []metadata.Node { return s.overseer.noteReach(gateway, s.nodes(false)) }
 	chosen, done, err := s.soft.placing.choose(look, func(nodes []metadata.Node) ([]block.NodeID, error) {
 		if young = s.soft.young(); young { // asked second: if a new lead began meanwhile, it is
 			// Who is silent may just not have been heard yet: nothing is

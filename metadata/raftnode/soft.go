@@ -31,17 +31,18 @@ type soft struct {
 
 	mu struct {
 		sync.Mutex
-		term    term      // of leading, to which all below belongs
-		since   time.Time // when it began to listen
-		nodes   map[block.NodeID]heard
-		held    held
-		leases  map[block.VolumeID]lease
-		signs   sign                                    // of life of all leases; never goes back
-		awaited map[block.VolumeID]chan struct{}        // closed and taken out when there is news of the owner
-		moments map[block.VolumeID]uint64               // tokens of moments that somebody waits for
-		orphans map[block.VolumeID]map[string]time.Time // see orphans.go
-		slow    map[block.NodeID]bool                   // with slow disks, as the steward has found
-		revoked map[block.NodeID]time.Time              // when somebody has last called with a revoked certificate of it
+		term        term      // of leading, to which all below belongs
+		since       time.Time // when it began to listen
+		nodes       map[block.NodeID]heard
+		held        held
+		leases      map[block.VolumeID]lease
+		signs       sign                                    // of life of all leases; never goes back
+		awaited     map[block.VolumeID]chan struct{}        // closed and taken out when there is news of the owner
+		moments     map[block.VolumeID]uint64               // tokens of moments that somebody waits for
+		orphans     map[block.VolumeID]map[string]time.Time // see orphans.go
+		slow        map[block.NodeID]bool                   // with slow disks, as the steward has found
+		unreachable map[block.NodeID]bool                   // as slow
+		revoked     map[block.NodeID]time.Time              // when somebody has last called with a revoked certificate of it
 	}
 }
 
@@ -85,7 +86,7 @@ func (s *soft) reset(t term) {
 		close(news) // who waits has to look again
 	}
 	s.mu.awaited = make(map[block.VolumeID]chan struct{})
-	s.mu.slow, s.mu.revoked = nil, make(map[block.NodeID]time.Time)
+	s.mu.slow, s.mu.unreachable, s.mu.revoked = nil, nil, make(map[block.NodeID]time.Time)
 	s.mu.moments = make(map[block.VolumeID]uint64)
 	s.mu.orphans = make(map[block.VolumeID]map[string]time.Time)
 	s.notices.reset()
@@ -216,7 +217,7 @@ func (s *soft) fill(nodes []metadata.Node, trusting bool) {
 			n.Capacity = h.usage.Capacity
 		}
 		n.Damaged, n.Health, n.Slow, n.Certificate = h.usage.Damages, h.usage.Health, s.mu.slow[n.ID], h.usage.Certificate
-		n.Level = h.usage.Level
+		n.Level, n.Unreachable = h.usage.Level, n.Up && s.mu.unreachable[n.ID]
 	}
 }
 

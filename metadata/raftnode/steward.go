@@ -71,6 +71,7 @@ func (o *overseer) plan() (p steward.Plan) {
 	watch := o.mu.watch
 	watch.See(o.now(), nodes)
 	o.n.soft.noteSlow(watch.Slow(o.now()))
+	o.n.soft.noteUnreachable(nodes)
 	o.n.fsm.view(func(s *state.State) {
 		repair, moves := s.Paused()
 		rules := steward.Rules{RepairAfter: settings.Time(setting.RepairAfter), ReduceAfter: settings.Time(setting.ZoneReduceAfter), RepairPaused: repair > 0, MovesPaused: moves > 0}
@@ -124,14 +125,28 @@ func (o *overseer) propose(ctx context.Context, c *pb.Command) {
 	}
 }
 
-// hear notes what a witness says, and gives the nodes that the next one is asked about (H7).
-func (o *overseer) hear(said metadata.Reached) (ask []block.NodeID) {
+// askGateway records what a gateway reports about its links, and returns the nodes that it is asked about (H7, L6).
+func (o *overseer) askGateway(id metadata.GatewayID, said metadata.Reached) []block.NodeID {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(said.Reached)+len(said.Missed) > 0 {
-		o.mu.watch.Hear(o.now(), said)
-	}
-	return o.mu.watch.Ask()
+	o.mu.watch.HearGateway(o.now(), id, said)
+	return o.mu.watch.AskGateway(id)
+}
+
+// askDaemon does the same for a segment daemon in a zone.
+func (o *overseer) askDaemon(zone block.Zone, said metadata.Reached) []block.NodeID {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.mu.watch.Hear(o.now(), said)
+	return o.mu.watch.AskDaemon(zone)
+}
+
+// noteReach marks the nodes that a new group of a gateway should not depend on (L6).
+func (o *overseer) noteReach(gateway metadata.GatewayID, nodes []metadata.Node) []metadata.Node {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.mu.watch.NoteReach(o.now(), gateway, nodes)
+	return nodes
 }
 
 // found is what the last round has found out.
@@ -143,7 +158,7 @@ func (o *overseer) found() ([]metadata.Repair, metadata.Balance) {
 
 // askNode gives the nodes that a segment daemon is to be asked about: those of other zones.
 func (o *overseer) askNode(from metadata.Node, said metadata.Reached) []metadata.NodeAt {
-	silent := o.hear(said)
+	silent := o.askDaemon(from.Zone, said)
 	if len(silent) == 0 {
 		return nil
 	}
@@ -262,7 +277,7 @@ func mayReplace(nodes []metadata.Node, id, to block.NodeID) error {
 	switch {
 	case n == nil:
 		return block.Errorf(block.NotFound, "node %q does not exist", id)
-	case n.Up && n.Health.Failed == "":
+	case n.Usable():
 		return block.Errorf(block.Held, "node %s is alive: drain it instead (sextant node drain %s)", id, id)
 	case to == "":
 		return nil

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
@@ -29,17 +30,22 @@ func (s *forCluster) replaceZone(ctx context.Context, req *pb.ReplaceNodesReques
 	if len(req.GetNodes()) > 0 || req.GetTo() != "" {
 		return nil, block.Errorf(block.Invalid, "a zone is replaced as a whole, and its copies are spread: name no nodes")
 	}
-	var lost []string
+	var lost, alive []string
 	for i := range nodes {
 		switch n := &nodes[i]; {
 		case n.Zone != zone:
-		case n.Up:
-			return nil, block.Errorf(block.Held, "zone %s is not lost: node %s is alive; if it is to go, drain it: sextant node drain %s", zone, n.ID, n.ID)
+		case n.Usable():
+			alive = append(alive, string(n.ID))
 		default:
 			lost = append(lost, string(n.ID))
 		}
 	}
-	if len(lost) == 0 {
+	switch {
+	case len(alive) > 0 && len(lost) > 0:
+		return nil, block.Errorf(block.Held, "zone %s is not lost: node %s is alive. To rebuild the copies of its lost nodes within the zone, run: sextant node replace %s", zone, alive[0], strings.Join(lost, " "))
+	case len(alive) > 0:
+		return nil, block.Errorf(block.Held, "zone %s is not lost: node %s is alive; if it is to go, drain it: sextant node drain %s", zone, alive[0], alive[0])
+	case len(lost) == 0:
 		return nil, block.Errorf(block.NotFound, "there is no node in zone %q", zone)
 	}
 	_, err := s.propose(ctx, &pb.Command{

@@ -9,7 +9,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/metadata/placement"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
@@ -91,9 +90,6 @@ func (r *round) beginChanges() {
 	}
 	draw := newLottery(r.now)
 	marks := r.agreed.Mark(leaves, r.busy)
-	takers := placement.NewTakers(r.nodes, func(n *metadata.Node) bool {
-		return r.takes(n) && r.joining[n.ID] < joiningMost
-	})
 	ranks := r.candidates(marks, draw)
 	order := make([]rank, 0, len(ranks))
 	for k := range ranks {
@@ -105,15 +101,9 @@ func (r *round) beginChanges() {
 			if r.plan.Orders() >= ordersMost {
 				return
 			}
-			r.begin(c, leaves, takers, draw)
+			r.begin(c, leaves, draw)
 		}
 	}
-}
-
-// takes reports whether a node may get copies.
-func (r *round) takes(n *metadata.Node) bool {
-	m := r.w.of(n.ID)
-	return !m.trouble && !m.flaps() && m.slowUntil <= r.now && !n.GivenUp && n.Maintenance == 0
 }
 
 // candidates are groups that copies are to leave, by rank.
@@ -159,9 +149,9 @@ func (r *round) noteUntold(v *Volume, marks state.Marks) {
 }
 
 // begin orders a copy of a group to leave a node, if that costs no safety and another one can take it.
-func (r *round) begin(c candidate, leaves func(block.NodeID) bool, takers *placement.Takers, draw *lottery) {
-	pg, placed, err := r.agreed.Group(c.v.ID, c.pg)
-	if err != nil || !placed || !r.mayChange(c.v) || r.anyBusy(&pg) {
+func (r *round) begin(c candidate, leaves func(block.NodeID) bool, draw *lottery) {
+	pg, ok := r.changeable(c.v, c.pg)
+	if !ok || !r.mayChange(c.v) || r.anyBusy(&pg) {
 		return
 	}
 	lacking, known := c.v.lacks(&pg)
@@ -170,7 +160,7 @@ func (r *round) begin(c candidate, leaves func(block.NodeID) bool, takers *place
 	}
 	for _, lost := range []bool{true, false} { // of several that are to leave a lost one goes first
 		for i, seg := range pg.Segments {
-			if (lacking&(1<<i) != 0) == lost && leaves(seg.Node) && r.replace(c.v, &pg, i, lacking, takers, draw) {
+			if (lacking&(1<<i) != 0) == lost && leaves(seg.Node) && r.replace(c.v, &pg, i, lacking, draw) {
 				return
 			}
 		}
@@ -179,7 +169,7 @@ func (r *round) begin(c candidate, leaves func(block.NodeID) bool, takers *place
 
 // replace orders the at-th copy of a group to leave its node. It reports whether it does, and else
 // notes why not.
-func (r *round) replace(v *Volume, pg *metadata.PGConfig, at int, lacking uint32, takers *placement.Takers, draw *lottery) bool {
+func (r *round) replace(v *Volume, pg *metadata.PGConfig, at int, lacking uint32, draw *lottery) bool {
 	leaving := pg.Segments[at]
 	if stops := r.mayStop(pg, leaving.Node); stops != "" && r.moves(r.byID[leaving.Node]) {
 		r.waits[leaving.Node] = maintained(stops)
@@ -192,13 +182,18 @@ func (r *round) replace(v *Volume, pg *metadata.PGConfig, at int, lacking uint32
 		}
 		return false
 	}
-	to, why := taker(r.byID[leaving.Node], pg, leaving, takers, draw)
-	if why != "" {
-		r.waits[leaving.Node] = why
+	to, why := r.target(v, r.byID[leaving.Node], pg, leaving, draw)
+	if to == "" {
+		r.waits[leaving.Node] = cmp.Or(why, "nothing: they wait until other copies have been rebuilt")
 		return false
 	}
-	if r.works(pg, leaving.Node, to); r.joining[to] >= joiningMost {
-		takers.Remove(to)
+	r.works(pg, leaving.Node, to)
+	d := r.disks()
+	d.of[to].Will += d.has[v.ID]
+	d.of[to].Comes += d.has[v.ID]
+	if from := d.of[leaving.Node]; from != nil {
+		from.Will -= min(from.Will, d.has[v.ID])
+		from.Goes += d.has[v.ID]
 	}
 	r.plan.Begin = append(r.plan.Begin, Begin{Volume: v.Volume, PG: *pg, Leaving: leaving.ID, To: to})
 	r.changing[v.ID]++

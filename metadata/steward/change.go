@@ -2,6 +2,7 @@ package steward
 
 import (
 	"slices"
+	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
@@ -11,6 +12,8 @@ import (
 // judgeChanges counts the changes under way by the nodes that work for them, and takes those back
 // that lead nowhere.
 func (r *round) judgeChanges() {
+	watched := make(map[groupID]progress)
+	defer func() { r.w.changes = watched }()
 	for i := range r.volumes {
 		r.w.pause()
 		v := &r.volumes[i]
@@ -23,15 +26,18 @@ func (r *round) judgeChanges() {
 		}
 		for k := range changing {
 			pg := &changing[k]
-			joining, replaces := pg.Joining()
-			if r.plan.Orders() < ordersMost && (replaces && r.vain(v, pg, joining.Node) || r.goneAgain(v, pg) || r.backAgain(v, pg)) {
-				r.plan.Cancel = append(r.plan.Cancel, Cancel{v.Volume, *pg})
-				continue
+			if pg.Own {
+				id := groupID{v.ID, pg.Index}
+				watched[id] = r.progress(v, pg, r.w.changes[id])
+				if r.plan.Orders() < ordersMost && r.cancels(v, pg, r.now-watched[id].at) {
+					r.cancel(v, pg)
+					continue
+				}
 			}
 			if pg.Restoring() {
 				r.returns(pg)
 			}
-			if replaces {
+			if joining, replaces := pg.Joining(); replaces {
 				if pg.Moves {
 					r.moving++
 				}
@@ -50,21 +56,99 @@ func (r *round) wantKeeper(v *Volume) {
 	}
 }
 
-// vain reports whether a change that the service has begun by itself is to be taken back. A person's
-// never is.
-func (r *round) vain(v *Volume, pg *metadata.PGConfig, to block.NodeID) bool {
-	leaving, _ := pg.Leaving() // there is one, for there is one that joins
-	from, target := r.byID[leaving.Node], r.byID[to]
-	if !pg.Own || from == nil || target == nil {
+// groupID names a group of a volume.
+type groupID struct {
+	volume block.VolumeID
+	pg     block.PGIndex
+}
+
+// progress is the last sign of progress of a change.
+type progress struct {
+	membership block.MembershipEpoch
+	hydrated   copySet
+	pulled     block.ByteCount // by the nodes of the copies that join; daemons report it per node
+	at         time.Duration
+}
+
+// progress returns the progress of a change, given that of the previous round. Time counts only while a gateway or a
+// repair worker has the volume open.
+func (r *round) progress(v *Volume, pg *metadata.PGConfig, before progress) progress {
+	now := progress{membership: pg.Membership, at: before.at}
+	for i, s := range pg.Segments {
+		if s.Hydrated {
+			now.hydrated |= 1 << i
+		} else if n := r.byID[s.Node]; n != nil {
+			now.pulled += n.Health.Pulls.Records + n.Health.Pulls.Leaves
+		}
+	}
+	if now != before || !v.Told {
+		now.at = r.now
+	}
+	return now
+}
+
+// cancels reports whether a change that the steward began is cancelled (L9, L10). It has made no progress for idle.
+// Cancelling is always safe (R23). An operator's change is never cancelled.
+func (r *round) cancels(v *Volume, pg *metadata.PGConfig, idle time.Duration) bool {
+	o, old, next := r.outlook(v, pg), setOf(pg.Sets[0]), setOf(pg.Sets[1])
+	stuck := idle >= r.w.times().Patience && !mutant.On(mutant.ChangeNeverCancelled)
+	switch {
+	case o.blocks(old, next), r.losesTarget(pg, next&^old):
+		return true
+	case pg.Reducing():
+		return old&^next&^o.usable == 0 && o.writes(old) // the zone is back
+	case pg.Restoring():
+		return stuck && o.writes(old)
+	}
+	return r.needless(v, pg) || o.writes(old) && r.changesTarget(v, pg, stuck)
+}
+
+// cancel orders a change to be cancelled.
+func (r *round) cancel(v *Volume, pg *metadata.PGConfig) {
+	r.plan.Cancel = append(r.plan.Cancel, Cancel{v.Volume, *pg})
+	if pg.Restoring() {
+		if r.w.cancelled == nil {
+			r.w.cancelled = make(map[groupID]time.Duration)
+		}
+		r.w.cancelled[groupID{v.ID, pg.Index}] = r.now
+	}
+}
+
+// losesTarget reports whether the node of a joining copy was given up, or has been unusable for too long (H13).
+func (r *round) losesTarget(pg *metadata.PGConfig, joining copySet) bool {
+	for i, s := range pg.Segments {
+		n, m := r.byID[s.Node], r.w.of(s.Node)
+		if joining.has(i) && n != nil && m.trouble && (n.GivenUp || r.now-m.since >= r.w.times().Patience) {
+			return true
+		}
+	}
+	return false
+}
+
+// changesTarget reports whether a replacement should start again on another node: it is stuck, or its target's disk is
+// full, and another node can take the copy. The present target then becomes the last choice.
+func (r *round) changesTarget(v *Volume, pg *metadata.PGConfig, stuck bool) bool {
+	leaving, _ := pg.Leaving()
+	joining, _ := pg.Joining()
+	from, target := r.byID[leaving.Node], r.byID[joining.Node]
+	if from == nil || target == nil || joining.Hydrated || !stuck && (!isFull(target) || mutant.On(mutant.ChangeNeverCancelled)) {
 		return false
 	}
-	if m := r.w.of(to); m.trouble && (target.GivenUp || r.now-m.since >= r.w.times().Patience) {
-		return true // another one takes it (H13)
-	}
-	if pg.Moves || r.lost(from) || r.moves(from) || r.w.of(from.ID).trouble {
+	if why := r.noTarget(v, from, pg, leaving); why != "" && !pg.Moves {
+		r.stuck[from.ID] = "a copy makes no progress on node " + string(target.ID) + ", and " + why
 		return false
 	}
-	// It is back (H9): of the copy and its successor the one that is complete first stays.
+	r.w.of(target.ID).stalled = r.now
+	return true
+}
+
+// needless reports whether the copy that is being replaced is back, and was complete before its successor (H9).
+func (r *round) needless(v *Volume, pg *metadata.PGConfig) bool {
+	leaving, _ := pg.Leaving()
+	from := r.byID[leaving.Node]
+	if from == nil || pg.Moves || r.lost(from) || r.moves(from) || r.w.of(from.ID).trouble {
+		return false
+	}
 	at := slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.ID == leaving.ID })
 	lacking, known := v.lacks(pg)
 	joining, _ := pg.Joining()

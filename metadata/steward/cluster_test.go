@@ -31,6 +31,10 @@ type cluster struct {
 	idle    bool
 	old     bool // the gateway tells nothing of copies
 	rules   steward.Rules
+	// blocked send heartbeats and accept no connections; full take no more data.
+	blocked, full []block.NodeID
+	pulled        block.ByteCount // what each node has taken from its peers so far
+	greetings     int
 	// other is what disks have beside copies, of which each has so much then.
 	other  map[block.NodeID]block.ByteCount
 	each   block.ByteCount
@@ -141,7 +145,10 @@ func (c *cluster) nodes() []metadata.Node {
 		n := &all[i]
 		since, silent := c.silent[n.ID]
 		n.Up, n.Heard, n.Health.Flush = !silent, true, c.flush[n.ID]
-		n.Health.Pulls.Left = c.pulls[n.ID]
+		n.Health.Pulls.Left, n.Health.Pulls.Leaves = c.pulls[n.ID], c.pulled
+		if has(c.full, n.ID) {
+			n.Health.Fullness = metadata.DiskFull
+		}
 		if silent {
 			n.Silent = c.now - since
 		}
@@ -169,7 +176,7 @@ func (c *cluster) lose() {
 	for _, pg := range page.PGs {
 		l := metadata.Lack{Membership: pg.Membership}
 		for i, s := range pg.Segments {
-			if _, silent := c.silent[s.Node]; silent || c.failed[s.Node] || !s.Hydrated {
+			if _, silent := c.silent[s.Node]; silent || c.failed[s.Node] || has(c.blocked, s.Node) || has(c.full, s.Node) || !s.Hydrated {
 				l.Copies |= 1 << i
 			}
 		}
@@ -274,13 +281,29 @@ func (c *cluster) dropAll() {
 	}
 }
 
-// pass lets time pass, with a round each second and a witness that reaches nobody who is silent.
+// greet has a daemon of each zone greet the nodes that it is asked about.
+func (c *cluster) greet() {
+	for _, zone := range []block.Zone{"a", "b", "c"} {
+		var said metadata.Reached
+		for _, id := range c.w.AskDaemon(zone) {
+			c.greetings++
+			if _, silent := c.silent[id]; silent || has(c.blocked, id) {
+				said.Missed = append(said.Missed, id)
+			} else {
+				said.Reached = append(said.Reached, id)
+			}
+		}
+		c.w.Hear(c.now, said)
+	}
+}
+
+// pass lets time pass, with a round and greetings each second.
 func (c *cluster) pass(d time.Duration, each func(steward.Plan)) {
 	c.tb.Helper()
 	for end := c.now + d; c.now < end; c.now += time.Second {
 		c.lose()
 		p := c.round()
-		c.w.Hear(c.now, metadata.Reached{Missed: c.w.Ask()})
+		c.greet()
 		if each != nil {
 			each(p)
 		}

@@ -23,10 +23,15 @@ func full(n *metadata.Node) float64 {
 	return max(disk, memory)
 }
 
-// hasRoom reports whether a disk can take a further copy, with all that is on its way there. The memory for its
-// index grows alike; that of a disk that is nearly empty tells nothing yet.
+// hasRoom reports whether a disk can take a further copy and still accept new groups afterwards.
 func hasRoom(to *disk, has block.ByteCount) bool {
-	used, upTo, h := to.node.Used, block.ByteCount(placement.UpTo(*to.node)-roomBelow), &to.node.Health
+	return fitsBelow(to, has, block.ByteCount(placement.UpTo(*to.node)-roomBelow))
+}
+
+// fitsBelow reports whether a disk stays within upTo percent with a further copy, and all that is on its way there. The
+// memory for its index grows alike; that of a disk that is nearly empty tells nothing yet.
+func fitsBelow(to *disk, has, upTo block.ByteCount) bool {
+	used, h := to.node.Used, &to.node.Health
 	will, index := used+to.Comes+has, float64(h.IndexBytes)
 	if will < 2*used {
 		index *= float64(will) / float64(used)

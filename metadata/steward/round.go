@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/placement"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
@@ -96,10 +97,12 @@ type round struct {
 	returning       map[block.NodeID]int    // copies that groups take back now
 	leaving         map[block.NodeID]int    // changes under way that take copies off a node
 	waits           map[block.NodeID]string // why others do not begin
+	stuck           map[block.NodeID]string // why one of those under way does not finish
 	moving          int                     // changes under way that move copies that are well
 	changing        map[block.VolumeID]int  // groups that change, or are to
 	wanted          map[block.VolumeID]bool // those in plan.Idle
 	onDisks         *disks                  // nil: not read yet
+	takers          *placement.Takers       // nil: not sorted yet
 }
 
 // Round looks at what is agreed and heard, and says what is to be done now. Nodes and volumes
@@ -122,7 +125,7 @@ func (w *Watch) look(now time.Duration, agreed *state.State, nodes []metadata.No
 		w: w, now: now, agreed: agreed, groups: groups{agreed, w.pause}, nodes: nodes, volumes: volumes, rules: rules,
 		byID: make(map[block.NodeID]*metadata.Node, len(nodes)), joining: make(map[block.NodeID]int), giving: make(map[block.NodeID]int),
 		leaving: make(map[block.NodeID]int), waits: make(map[block.NodeID]string), wanted: make(map[block.VolumeID]bool),
-		changing: make(map[block.VolumeID]int), returning: make(map[block.NodeID]int),
+		changing: make(map[block.VolumeID]int), returning: make(map[block.NodeID]int), stuck: make(map[block.NodeID]string),
 	}
 	for i := range nodes {
 		r.byID[nodes[i].ID] = &nodes[i]
@@ -159,6 +162,12 @@ func (r *round) anyBusy(pg *metadata.PGConfig) bool {
 // mayChange reports whether a further group of a volume may change.
 func (r *round) mayChange(v *Volume) bool { return r.changing[v.ID] < metadata.MaxChanging }
 
+// changeable returns a group if the state machine would accept a change of it now (L9).
+func (r *round) changeable(v *Volume, index block.PGIndex) (metadata.PGConfig, bool) {
+	pg, placed, err := r.agreed.Group(v.ID, index)
+	return pg, err == nil && placed && r.agreed.Of(v.ID).MayBeginChange(index) == nil
+}
+
 // tell adds what becomes of the nodes that copies leave.
 func (r *round) tell() {
 	for i := range r.nodes {
@@ -166,7 +175,7 @@ func (r *round) tell() {
 		if n.Copies() == 0 || !r.lost(n) && n.State != metadata.NodeDraining {
 			continue
 		}
-		f := metadata.Repair{Node: n.ID, Copies: n.Copies(), Moving: r.leaving[n.ID]}
+		f := metadata.Repair{Node: n.ID, Copies: n.Copies(), Moving: r.leaving[n.ID], Why: r.stuck[n.ID]}
 		if f.Moving == 0 {
 			f.Why = r.waits[n.ID]
 		}

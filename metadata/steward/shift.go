@@ -76,7 +76,7 @@ func (r *round) readDisks() *disks {
 	loads := r.agreed.Loads(d.has)
 	for i := range r.nodes {
 		if n := &r.nodes[i]; n.State == metadata.NodeActive && n.Capacity > 0 && !n.GivenUp && !r.w.of(n.ID).trouble {
-			takes := r.takes(n)
+			takes := r.takes(n) && r.steady(n.ID)
 			one := &disk{n, takes && !placement.Full(*n), !takes && n.Maintenance == 0, loads[n.ID]}
 			d.all, d.of[n.ID] = append(d.all, one), one
 		}

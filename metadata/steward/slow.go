@@ -53,7 +53,7 @@ func drags(n *metadata.Node, nodes []metadata.Node) bool {
 // flushes is how long they take on a node, or 0: it does not tell, or has more to write than others,
 // for it takes over copies. Copies that only lag are no excuse: those of a slow disk do.
 func flushes(n *metadata.Node) time.Duration {
-	if inTrouble(n) || n.Health.Pulls.Left > 0 {
+	if !n.Usable() || n.Health.Pulls.Left > 0 {
 		return 0
 	}
 	return n.Health.Flush

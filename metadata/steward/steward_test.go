@@ -309,7 +309,7 @@ func TestH9WhoIsCompleteFirstStays(t *testing.T) {
 	}
 }
 
-// TestH9WhoComesAndGoes: no copies go to a node that was in trouble three times in an hour, and ten
+// TestH9WhoComesAndGoes: of a node that was in trouble three times in an hour, ten
 // minutes of trouble in all are enough. It is believed again when an hour has fewer.
 func TestH9WhoComesAndGoes(t *testing.T) {
 	c := newCluster(t, 3)

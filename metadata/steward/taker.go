@@ -11,51 +11,100 @@ import (
 
 // Which node takes a copy that leaves another one, and what people hear if there is none.
 
-// taker draws the node that takes a copy of a group, or says why there is none.
-func taker(from *metadata.Node, pg *metadata.PGConfig, leaving metadata.Segment, takers *placement.Takers, draw *lottery) (to block.NodeID, why string) {
-	to, ok := takers.For(*pg, leaving.ID, from.Successor, draw.below)
-	if !ok && from.Anywhere {
-		to, ok = takers.Elsewhere(*pg, leaving.ID, draw.below)
+// fillsUpTo is how full a repair may leave a disk, in percent, when no disk has room (H30). A disk refuses data at 90 %.
+const fillsUpTo = 85
+
+// takes reports whether a node may get copies at all.
+func (r *round) takes(n *metadata.Node) bool {
+	m := r.w.of(n.ID)
+	return !m.trouble && m.slowUntil <= r.now && !n.GivenUp && n.Maintenance == 0
+}
+
+// steady reports whether a node has neither restarted often nor stalled a change lately. Other nodes get a copy only
+// if it must move and has nowhere else to go (H9).
+func (r *round) steady(id block.NodeID) bool {
+	m := r.w.of(id)
+	return !m.flaps() && m.stalled <= r.now-r.w.times().Falls
+}
+
+// target draws the node that takes a copy of a group, among those that have room for it (L9). It returns
+// no node if the best candidates are busy, and the reason if there are no candidates.
+func (r *round) target(v *Volume, from *metadata.Node, pg *metadata.PGConfig, leaving metadata.Segment, draw *lottery) (to block.NodeID, why string) {
+	if r.takers == nil {
+		r.takers = placement.NewTakers(r.nodes, r.takes)
+	}
+	pick := func(pass func(block.NodeID) bool) (block.NodeID, bool) {
+		takers := r.takers.Where(pass)
+		to, ok := takers.For(*pg, leaving.ID, from.Successor, draw.below)
+		if !ok && from.Anywhere {
+			return takers.Elsewhere(*pg, leaving.ID, draw.below)
+		}
+		return to, ok
+	}
+	d := r.disks()
+	fits := func(id block.NodeID) bool { return d.of[id] != nil && fitsBelow(d.of[id], d.has[v.ID], fillsUpTo) }
+	steady := func(id block.NodeID) bool { return fits(id) && r.steady(id) }
+	roomy := func(id block.NodeID) bool { return steady(id) && hasRoom(d.of[id], d.has[v.ID]) }
+	for _, choice := range []func(block.NodeID) bool{roomy, steady, fits} {
+		if _, exists := pick(choice); exists {
+			to, _ = pick(func(id block.NodeID) bool { return choice(id) && r.joining[id] < joiningMost })
+			return to, ""
+		}
 	}
 	switch {
-	case ok:
-		return to, ""
 	case from.Anywhere:
 		return "", "no node of a further zone can take copies now: add two in one"
 	case from.Successor != "":
-		return "", fmt.Sprintf("node %s is to get them, but is away, full, or has copies of the same groups; to let others take them: sextant node replace %s", from.Successor, from.ID)
+		return "", fmt.Sprintf("node %s is to get them, but %s; to let others take them: sextant node replace %s", from.Successor, r.refusal(from.Successor, pg), from.ID)
 	}
 	return "", "no other node of zone " + string(leaving.Zone) + " can take copies now: add one there"
+}
+
+// noTarget returns why no node can take a copy, or nothing if one can.
+func (r *round) noTarget(v *Volume, from *metadata.Node, pg *metadata.PGConfig, leaving metadata.Segment) string {
+	_, why := r.target(v, from, pg, leaving, newLottery(r.now))
+	return why
+}
+
+// refusal returns why a node that an operator named cannot take a copy of a group.
+func (r *round) refusal(id block.NodeID, pg *metadata.PGConfig) string {
+	switch n := r.byID[id]; {
+	case n == nil || n.State != metadata.NodeActive || n.GivenUp:
+		return "is not active"
+	case !n.Usable():
+		return "is down, unreachable or has a failed disk"
+	case n.Maintenance > 0:
+		return "is in maintenance"
+	case r.w.of(id).slowUntil > r.now:
+		return "has a slow disk"
+	case slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == id && s.Hydrated }):
+		return "has copies of the same groups"
+	}
+	return "has no room for them, or is too old for encrypted volumes"
 }
 
 // foresee tells where no node could take the copies that have yet to leave one: its time is not up, or its volumes wait
 // for a keeper. So people add a node at once, and not when a change fails to begin. It looks at one group of each node.
 func foresee(r *round) {
-	var takers *placement.Takers
 	for i := range r.plan.Findings {
 		f := &r.plan.Findings[i]
 		if f.Why != "" || f.Moving > 0 {
 			continue
 		}
-		pg, at := r.groups.oneOn(f.Node, r.volumes)
-		if at < 0 {
-			continue
+		if v, pg, at := r.groups.oneOn(f.Node, r.volumes); at >= 0 {
+			f.Why = r.noTarget(v, r.byID[f.Node], &pg, pg.Segments[at])
 		}
-		if takers == nil {
-			takers = placement.NewTakers(r.nodes, r.takes)
-		}
-		_, f.Why = taker(r.byID[f.Node], &pg, pg.Segments[at], takers, newLottery(r.now))
 	}
 }
 
 // oneOn is a group that does not change and has a copy on a node, with the index of that copy; -1: there is none.
-func (gs groups) oneOn(id block.NodeID, volumes []Volume) (pg metadata.PGConfig, at int) {
+func (gs groups) oneOn(id block.NodeID, volumes []Volume) (v *Volume, pg metadata.PGConfig, at int) {
 	marks := gs.agreed.Mark(func(n block.NodeID) bool { return n == id }, nil)
 	for i := range volumes {
 		for a := range gs.affected(volumes[i].ID, marks) {
 			pg, _, _ = gs.agreed.Group(volumes[i].ID, a.PG) // it was there just now; else it has no segments
-			return pg, slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == id })
+			return &volumes[i], pg, slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == id })
 		}
 	}
-	return pg, -1
+	return nil, pg, -1
 }

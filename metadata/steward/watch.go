@@ -1,22 +1,16 @@
 package steward
 
 import (
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-const (
-	// flapping is how often a node may be in trouble within Times.Falls before it flaps.
-	flapping = 3
-	// askedMost bounds the nodes that witnesses are asked about. Where more are silent all of them are asked
-	// about some, for so long, and then about the next.
-	askedMost = 64
-	askedFor  = 2 * time.Second
-)
+// flapping is how often a node may be in trouble within Times.Falls before it flaps.
+const flapping = 3
 
 // Watch is what a leader remembers of nodes: since when each is in trouble, how often it was,
 // and who reaches it. It begins empty with each term of leading, so all times begin anew: a
@@ -25,13 +19,18 @@ type Watch struct {
 	// Times are StandardTimes if they are zero.
 	Times Times
 	// Pause lets commands go on during a round, which may change what is agreed; nil: nobody waits. Meanwhile others may
-	// call Hear and Ask.
+	// report and ask about nodes (reach.go).
 	Pause func()
 	began time.Duration // when it saw nodes first
 	saw   time.Duration // and last
 	nodes map[block.NodeID]*memory
-	// silent are those in trouble, by id.
-	silent []block.NodeID
+	// suspects are the nodes that every witness is asked about, by id. due are others that need a routine greeting.
+	suspects, due []block.NodeID
+	gateways      map[metadata.GatewayID]misses
+	// changes is the progress of the steward's own changes; cancelled is when a group's attempt to take a zone back
+	// was last cancelled.
+	changes   map[groupID]progress
+	cancelled map[groupID]time.Duration
 }
 
 // Times are the spans by which a Watch judges. Simulated worlds have shorter ones.
@@ -39,8 +38,8 @@ type Times struct {
 	Together time.Duration // within which troubles have one cause (H6)
 	Fresh    time.Duration // for which a witness's word counts: it is asked about twice a second
 	Falls    time.Duration // within which troubles are counted and added up (H9)
-	Patience time.Duration // for which a change waits for a target that is in trouble (H13), and disks may be slow (H27)
-	Back     time.Duration // for which a zone has to be there again (H28)
+	Patience time.Duration // for which a change may make no progress (H13), and disks may be slow (H27)
+	Back     time.Duration // after which a cancelled attempt to take a zone back is repeated (L10)
 }
 
 // StandardTimes are those of real clusters.
@@ -66,8 +65,12 @@ type memory struct {
 	since   time.Duration // the trouble, or the last one's end
 	kept    time.Duration // when a person has said last that it keeps its copies
 	before  []spell       // troubles of the last hour that are over
-	reached time.Duration // when somebody reached it last, though the leader does not hear it
-	missed  time.Duration // when somebody said last that it does not
+	// up, boot and zone are as See saw them last.
+	up   bool
+	boot block.Boot
+	zone block.Zone
+	reach
+	stalled time.Duration // when a change that copied to it was last cancelled for lack of progress
 	// drags is since when its flushes take too long; until slowUntil its disk counts as slow (H27).
 	drags, slowUntil time.Duration
 }
@@ -83,17 +86,14 @@ func (w *Watch) of(id block.NodeID) *memory {
 		if w.nodes == nil {
 			w.nodes = make(map[block.NodeID]*memory)
 		}
-		m = &memory{since: never, kept: never, reached: never, missed: never, drags: never, slowUntil: never}
+		m = &memory{since: never, kept: never, reach: untried, stalled: never, drags: never, slowUntil: never}
 		w.nodes[id] = m
 	}
 	return m
 }
 
-// inTrouble reports whether a node has to be done without: it is silent, or its disk has failed.
-func inTrouble(n *metadata.Node) bool { return !n.Up || n.Health.Failed != "" }
-
-// See notes how the nodes are now. A leader that is too young to have heard all of them must not
-// call it.
+// See notes how the nodes are now, and sets Unreachable in them. A node is in trouble while it is not usable (L6).
+// A leader that is too young to have heard all of them must not call it.
 func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 	if w.nodes == nil {
 		w.began = now
@@ -103,7 +103,8 @@ func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 		n := &nodes[i]
 		known[n.ID] = true
 		m := w.of(n.ID)
-		switch is := inTrouble(n); {
+		w.seeReach(now, n, m)
+		switch is := !n.Usable(); {
 		case is && !m.trouble:
 			m.trouble, m.since = true, now
 			if !n.Up {
@@ -113,71 +114,41 @@ func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 			if !m.planned { // else it is no sign of a common cause, nor of flapping (H8)
 				m.before = append(m.before, spell{m.since, now})
 			}
-			m.trouble, m.since, m.reached, m.missed = false, now, never, never
+			m.trouble, m.since = false, now
 		}
 		m.planned = n.Maintenance > 0
 		m.before = slices.DeleteFunc(m.before, func(s spell) bool { return s.to < now-w.times().Falls })
 	}
 	w.compareFlushes(now, nodes)
-	w.saw, w.silent = now, nil
-	for id, m := range w.nodes {
-		if !known[id] {
-			delete(w.nodes, id)
-		} else if m.trouble {
-			w.silent = append(w.silent, id)
-		}
-	}
-	slices.Sort(w.silent)
+	maps.DeleteFunc(w.nodes, func(id block.NodeID, _ *memory) bool { return !known[id] })
+	w.saw = now
+	w.listQuestions(now, nodes)
 }
 
-// Keep notes that a person wants a node to keep its copies. If it is in trouble its time begins anew.
+// Keep records that an operator has activated a node. If it is in trouble its time starts again, and its earlier
+// restarts and stalls no longer count against it.
 func (w *Watch) Keep(now time.Duration, id block.NodeID) {
 	if m := w.nodes[id]; m != nil {
-		m.kept = now
+		m.kept, m.stalled = now, never
 	}
 }
 
-// Ask are nodes that the leader does not hear: witnesses are to say whether they reach them (H7).
-func (w *Watch) Ask() []block.NodeID {
-	if len(w.silent) == 0 {
-		return nil
+// usableFor is how long this leader has seen a node without trouble.
+func (w *Watch) usableFor(now time.Duration, id block.NodeID) time.Duration {
+	if m := w.of(id); !m.trouble {
+		return now - max(m.since, w.began)
 	}
-	from := int(w.saw/askedFor) % w.parts() * askedMost
-	return slices.Clone(w.silent[from:min(len(w.silent), from+askedMost)])
-}
-
-// parts are how many times witnesses are asked until that was about all.
-func (w *Watch) parts() int { return max(1, (len(w.silent)+askedMost-1)/askedMost) }
-
-// fresh is for how long a witness's word counts.
-func (w *Watch) fresh() time.Duration { return w.times().Fresh * time.Duration(w.parts()) }
-
-// Hear notes what a witness says of nodes that it was asked about.
-func (w *Watch) Hear(now time.Duration, said metadata.Reached) {
-	for _, id := range said.Reached {
-		if m := w.nodes[id]; m != nil {
-			m.reached = now
-		}
-	}
-	for _, id := range said.Missed {
-		if m := w.nodes[id]; m != nil {
-			m.missed = now
-			if mutant.On(mutant.OneWitness) {
-				m.reached = never
-			}
-		}
-	}
-}
-
-// staysBack reports whether a node has been without trouble for as long as a zone has to be (H28).
-func (w *Watch) staysBack(now time.Duration, id block.NodeID) bool {
-	m := w.of(id)
-	return !m.trouble && now-max(m.since, w.began) >= w.times().Back
+	return 0
 }
 
 // flaps reports whether a node was in trouble again and again within the last hour.
 func (m *memory) flaps() bool {
-	n := len(m.before)
+	n := 0
+	for _, s := range m.before {
+		if s.from > m.kept {
+			n++
+		}
+	}
 	if m.trouble {
 		n++
 	}

@@ -1,16 +1,18 @@
 package steward
 
 import (
+	"maps"
 	"math/bits"
 	"slices"
+	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// A zone that is silent for long is not copied. Groups in use go on without it, and take it back when it
-// has been there again for a while (H28). Those of which a person has decided that are left alone.
+// A zone that stays unusable is not rebuilt. Groups in use continue without it, and take it back as soon as its
+// copies can be used again (H28, L10). Groups that an operator has reduced are left alone.
 
 // Reduce is the order to have a group go on without a zone.
 type Reduce struct {
@@ -27,6 +29,7 @@ type Restore struct {
 
 // judgeZones has groups go on without a zone, and take one back.
 func (r *round) judgeZones() {
+	maps.DeleteFunc(r.w.cancelled, func(_ groupID, at time.Duration) bool { return r.now-at >= r.w.times().Back })
 	if r.rules.RepairPaused {
 		return
 	}
@@ -35,7 +38,7 @@ func (r *round) judgeZones() {
 		return
 	}
 	for _, zone := range zonesOf(r.nodes) {
-		if r.stayedSilent(zone) {
+		if r.stayedUnusable(zone) {
 			r.leaveOut(zone)
 		}
 	}
@@ -49,26 +52,26 @@ func zonesOf(nodes []metadata.Node) (all []block.Zone) {
 	return slices.Compact(all)
 }
 
-// stayedSilent reports whether all of a zone has been silent for so long that groups are to go on
-// without it. One node that anybody reaches is enough against that, and somebody has to say that
-// another one cannot be reached (H7).
-func (r *round) stayedSilent(zone block.Zone) bool {
-	missed, fresh := false, r.now-r.w.fresh()
+// stayedUnusable reports whether every node of a zone has been unusable for zone-reduce-after. Missing heartbeats alone
+// do not prove that: no witness may reach such a node, and one must have failed to (H7).
+func (r *round) stayedUnusable(zone block.Zone) bool {
+	proven, fresh := false, r.now-r.w.fresh()
 	for i := range r.nodes {
 		n := &r.nodes[i]
 		if n.Zone != zone {
 			continue
 		}
 		m := r.w.of(n.ID)
-		if n.Up || n.Maintenance > 0 || r.now-m.since < r.rules.ReduceAfter || m.reached > fresh && !mutant.On(mutant.ZoneReached) {
+		reached := !n.Up && m.reached > fresh && !mutant.On(mutant.ZoneReached)
+		if !m.trouble || n.Maintenance > 0 || r.now-m.since < r.rules.ReduceAfter || reached {
 			return false
 		}
-		missed = missed || m.missed > fresh
+		proven = proven || n.Up || m.missed > fresh
 	}
-	return missed
+	return proven
 }
 
-// leaveOut has groups in use go on without a zone, if all their other copies are complete.
+// leaveOut has groups in use continue without a zone, if their other copies can write on their own.
 func (r *round) leaveOut(zone block.Zone) {
 	marks := r.agreed.Mark(func(id block.NodeID) bool { return r.byID[id] != nil && r.byID[id].Zone == zone }, nil)
 	for i := range r.volumes {
@@ -81,10 +84,11 @@ func (r *round) leaveOut(zone block.Zone) {
 				break
 			}
 			gone := bits.OnesCount32(a.Marked)
-			if a.Reduced || bits.OnesCount32(v.Lacking[a.PG].Copies) != gone || v.Quorum.Of(v.Quorum.Copies-gone).Write >= v.Quorum.Write {
+			if a.Reduced || a.Marked&^v.Lacking[a.PG].Copies != 0 || v.Quorum.Of(v.Quorum.Copies-gone).Write >= v.Quorum.Write {
 				continue
 			}
-			if pg, placed, err := r.agreed.Group(v.ID, a.PG); err == nil && placed && r.lacksOnly(v, &pg, func(i int) bool { return pg.Segments[i].Zone == zone }) {
+			pg, ok := r.changeable(v, a.PG)
+			if o := r.outlook(v, &pg); ok && o.reported && o.writes(allOf(&pg)&^copySet(a.Marked)) {
 				r.plan.Reduce = append(r.plan.Reduce, Reduce{v.Volume, pg, zone})
 				r.changing[v.ID]++
 			}
@@ -92,20 +96,12 @@ func (r *round) leaveOut(zone block.Zone) {
 	}
 }
 
-// lacksOnly reports whether all copies of a group are complete but for some.
-func (r *round) lacksOnly(v *Volume, pg *metadata.PGConfig, may func(int) bool) bool {
-	lacking, known := v.lacks(pg)
-	for i := range pg.Segments {
-		if lacking&(1<<i) != 0 && !may(i) {
-			return false
-		}
-	}
-	return known
-}
-
-// takeZonesBack has groups take back what they have left out without a person.
+// takeZonesBack has groups take back the copies that the steward left out.
 func (r *round) takeZonesBack() {
-	there := r.agreed.Mark(func(id block.NodeID) bool { return r.byID[id] != nil && r.w.staysBack(r.now, id) }, nil)
+	there := r.agreed.Mark(func(id block.NodeID) bool {
+		waits := mutant.On(mutant.RestoreWaits) && r.w.usableFor(r.now, id) < r.w.times().Back
+		return r.byID[id] != nil && !r.w.of(id).trouble && !isFull(r.byID[id]) && !waits
+	}, nil)
 	for i := range r.volumes {
 		v := &r.volumes[i]
 		for index := range r.groups.returned(v.ID, there) {
@@ -115,7 +111,7 @@ func (r *round) takeZonesBack() {
 			if !v.Told || r.plan.Orders() >= ordersMost || !r.mayChange(v) {
 				break
 			}
-			if pg, placed, err := r.agreed.Group(v.ID, index); err == nil && placed && r.mayReturn(v, &pg) && r.hasTime(&pg) {
+			if pg, ok := r.changeable(v, index); ok && r.shouldRestore(v, &pg) && r.hasTime(&pg) {
 				r.returns(&pg)
 				r.plan.Restore = append(r.plan.Restore, Restore{v.Volume, pg})
 				r.changing[v.ID]++
@@ -124,26 +120,35 @@ func (r *round) takeZonesBack() {
 	}
 }
 
-// mayReturn reports whether a group can take back what it has left out: all its other copies are complete, or
-// a read quorum of them is, and those that come back have caught up. Writes may need these at once.
-// A copy that is lost meanwhile, or always lags, must not keep the zone out: it is replaced only afterwards.
-// A read quorum is enough to finish the change (R29), and without a write quorum only the zone brings writes back.
-func (r *round) mayReturn(v *Volume, pg *metadata.PGConfig) bool {
-	if r.lacksOnly(v, pg, pg.Out) {
-		return true
+// shouldRestore reports whether a reduced group takes back its other copies now. Their nodes are usable.
+func (r *round) shouldRestore(v *Volume, pg *metadata.PGConfig) bool {
+	o, rest := r.outlook(v, pg), setOf(pg.Sets[0])
+	complete := (o.complete & rest).count()
+	_, delayed := r.w.cancelled[groupID{v.ID, pg.Index}]
+	switch {
+	case !o.reported:
+		return false
+	case !o.writes(rest):
+		// Writes wait already, so nothing may delay the cure. A read quorum can finish the change (R29).
+		return complete >= v.Quorum.Of(rest.count()).Read
+	case delayed:
+		return false
+	case complete >= v.Quorum.Write:
+		return true // no write will wait for the returning copies
 	}
-	rest, complete := len(pg.Sets[0]), 0
-	lacking, known := v.lacks(pg)
-	for i := range pg.Segments {
-		switch {
-		case pg.Out(i) && r.takesOver(pg.Segments[i].Node):
+	// Every write will need a returning copy, so they must have caught up. A daemon learns of its backlog only by
+	// gossip, which takes a few rounds.
+	settle := min(gossipRounds*r.w.times().Fresh, r.w.times().Back)
+	for i, s := range pg.Segments {
+		if !rest.has(i) && (!o.ready.has(i) || r.w.usableFor(r.now, s.Node) < settle || r.w.missedBy(v.Gateway, s.Node, r.now, r.w.times().Back)) {
 			return false
-		case !pg.Out(i) && lacking&(1<<i) == 0:
-			complete++
 		}
 	}
-	return known && complete >= v.Quorum.Of(rest).Read
+	return true
 }
+
+// gossipRounds is how many periods of Times.Fresh a returning node needs to find out what its copies lack.
+const gossipRounds = 3
 
 // returningMost bounds the copies on a node that groups take back at a time. While these have much to take over
 // that is joiningMost, for such a group bears no failure of another node.
@@ -173,46 +178,4 @@ func (r *round) hasTime(pg *metadata.PGConfig) bool {
 func (r *round) takesOver(id block.NodeID) bool {
 	n := r.byID[id]
 	return n == nil || n.Health.Pulls.Left > 0
-}
-
-// backAgain reports whether a group that has begun to leave a zone out is to keep it after all. The zone is back, and
-// either too few of the other copies are left to finish, or they have not finished for long. They may have been lost
-// just before the change began: a gateway tells of that a moment later.
-func (r *round) backAgain(v *Volume, pg *metadata.PGConfig) bool {
-	if !pg.Own || !pg.Reducing() {
-		return false
-	}
-	rest, there, long := pg.Sets[1], 0, true
-	for i := range pg.Segments {
-		switch node := pg.Segments[i].Node; {
-		case slices.Contains(rest, i):
-			if !r.w.of(node).trouble {
-				there++
-			}
-		case r.w.of(node).trouble:
-			return false
-		default:
-			long = long && r.w.staysBack(r.now, node)
-		}
-	}
-	return long || there < v.Quorum.Of(len(rest)).Write
-}
-
-// goneAgain reports whether a zone that a group takes back is in trouble again for long, or writes wait for it
-// because another copy is lost.
-func (r *round) goneAgain(v *Volume, pg *metadata.PGConfig) bool {
-	if !pg.Own || !pg.Restoring() {
-		return false
-	}
-	there, gone, long := 0, false, false
-	for i := range pg.Segments {
-		node, joins := pg.Segments[i].Node, !slices.Contains(pg.Sets[0], i)
-		switch m := r.w.of(node); {
-		case !m.trouble && (!joins || !r.takesOver(node)):
-			there++
-		case joins:
-			gone, long = true, long || m.trouble && r.now-m.since >= r.w.times().Patience
-		}
-	}
-	return long || gone && there < v.Quorum.Write
 }

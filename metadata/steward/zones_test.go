@@ -35,7 +35,7 @@ func (c *cluster) reduced() int {
 	return n
 }
 
-// TestH28ZoneIsLeftOut after an hour, and taken back when it was there for five minutes. What a person has
+// TestH28ZoneIsLeftOut after an hour, and taken back when it returns. What a person has
 // left out stays so.
 func TestH28ZoneIsLeftOut(t *testing.T) {
 	c := withoutZoneC(t, 40)
@@ -46,12 +46,6 @@ func TestH28ZoneIsLeftOut(t *testing.T) {
 		t.Fatalf("%d of 40 groups go on without zone c", n)
 	}
 	c.comeBack(zoneC...)
-	c.pass(4*time.Minute+59*time.Second, func(p steward.Plan) {
-		if p.Orders() > 0 {
-			t.Fatalf("zone c is back since a moment: %+v", p)
-		}
-	})
-	c.now += time.Second
 	c.idle = true
 	if p := c.plan(); !slices.Equal(p.Idle, []block.VolumeID{volume}) {
 		t.Errorf("nobody has the volume open, and %+v", p)
@@ -81,8 +75,6 @@ func TestH28SomeAtATime(t *testing.T) {
 		t.Fatalf("%d of %d groups go on without zone c", n, groups)
 	}
 	c.comeBack(zoneC...)
-	c.pass(time.Second, nil)
-	c.now += 5 * time.Minute
 	c.pulls = map[block.NodeID]block.ByteCount{"c2": block.GiB}
 	for _, most := range []int{2, 8} {
 		c.pass(5*time.Second, nil)
@@ -93,7 +85,7 @@ func TestH28SomeAtATime(t *testing.T) {
 	}
 }
 
-// TestH28OnlyIfNothingIsLost: a group with another copy that is not complete stays as it is, and so do all
+// TestH28OnlyIfNothingIsLost: a group with two other copies that are not complete stays as it is, and so do all
 // if somebody reaches a node of the zone, if the volume is not in use, or if the setting is off.
 func TestH28OnlyIfNothingIsLost(t *testing.T) {
 	for what, change := range map[string]func(c *cluster){
@@ -102,9 +94,9 @@ func TestH28OnlyIfNothingIsLost(t *testing.T) {
 		"nobody uses it":    func(c *cluster) { c.idle = true },
 		"the setting":       func(c *cluster) { c.rules.ReduceAfter = 0 },
 		"repair is paused":  func(c *cluster) { c.rules.RepairPaused = true },
-		"a copy lags": func(c *cluster) {
+		"two copies lag": func(c *cluster) {
 			for g, l := range c.lacking {
-				l.Copies |= 1
+				l.Copies |= 3
 				c.lacking[g] = l
 			}
 		},
@@ -180,8 +172,8 @@ func TestH28GoneAgainWithAnother(t *testing.T) {
 	}
 }
 
-// TestH28BackAgain: the zone comes back while a group has yet to finish leaving it out. The group keeps the zone at once
-// if the others are too few to finish, and else after five minutes. What a person has begun stays.
+// TestH28BackAgain: the zone comes back while a group has yet to finish leaving it out. The group keeps the zone as soon
+// as all six can write. What a person has begun stays.
 func TestH28BackAgain(t *testing.T) {
 	for what, day := range map[string]struct {
 		lost, back []block.NodeID
@@ -190,8 +182,7 @@ func TestH28BackAgain(t *testing.T) {
 		keeps      bool
 	}{
 		"two others are lost":         {lost: []block.NodeID{"a1", "b1"}, back: zoneC, after: 2 * time.Second, keeps: true},
-		"three others may finish":     {lost: []block.NodeID{"a1"}, back: zoneC, after: 4 * time.Minute},
-		"three others do not finish":  {lost: []block.NodeID{"a1"}, back: zoneC, after: 6 * time.Minute, keeps: true},
+		"one other is lost":           {lost: []block.NodeID{"a1"}, back: zoneC, after: 2 * time.Second, keeps: true},
 		"half of the zone is no help": {lost: []block.NodeID{"a1", "b1"}, back: zoneC[:1], after: 6 * time.Minute},
 		"a person has begun it":       {lost: []block.NodeID{"a1", "b1"}, back: zoneC, after: 6 * time.Minute, byHand: true},
 	} {
