@@ -294,6 +294,7 @@ func OfAvailability() []Mutant {
 		SumNamesVersion, SpanOffChain, TrustSkipsOut,
 		CloseOnQueue, OneVolumeFirst, HoldCountsQueue, NoAllowance, NoDeadline, SocketIsHealth,
 		AnyRoleIsClient, NameIsCertificate,
+		PlaceUnreached, RestoreWaits, AdviceUnchecked, ChangeNeverCancelled, PurgeUnneeded,
 	}
 }
 

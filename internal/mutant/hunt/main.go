@@ -106,6 +106,12 @@ var (
 		mutant.OutdatedReturns: {"volume", []string{"-test.run", "^TestA12"}},
 		mutant.AccessStays:     {"volume", []string{"-test.run", "^TestC9"}},
 
+		mutant.PlaceUnreached:       {"metadata/steward", []string{"-test.run", "^TestL6"}},
+		mutant.RestoreWaits:         {"metadata/steward", []string{"-test.run", "^TestL10"}},
+		mutant.ChangeNeverCancelled: {"metadata/steward", []string{"-test.run", "^TestL9"}},
+		mutant.PurgeUnneeded:        {"metadata/steward", []string{"-test.run", "^TestL9Purge"}},
+		mutant.AdviceUnchecked:      {"metadata/raftnode", []string{"-test.run", "^TestL9Advice"}},
+
 		mutant.AnyRoleIsClient:   {"cli", []string{"-test.run", "^TestL15AccessTable"}},
 		mutant.NameIsCertificate: {"cli", []string{"-test.run", "^TestL15AccessTable"}},
 
