@@ -49,7 +49,7 @@ func heartbeatToPB(h Heartbeat) *pb.HeartbeatRequest {
 		Segments: mapped(h.Segments, reportToPB), Dropped: SegmentRefsToPB(h.Dropped), Damages: h.Damages,
 		Health: diskHealthToPB(h.Health), CertificateDays: uint32(h.Certificate), Length: uint64(h.Length), Goodbye: h.Goodbye, Comparing: uint32(h.Comparing),
 		Machine: h.Machine, Uses: mapped(h.Uses, useToPB), AllUses: h.AllUses, Whole: mapped(h.Whole, IDToPB[block.VolumeID]),
-		Reached: reachedToPB(h.Reached), Keeps: h.Keeps, Level: Level,
+		Reached: reachedToPB(h.Reached), Keeps: h.Keeps, Writers: mapped(h.Writers, writerToPB), Level: Level,
 	}
 }
 
@@ -93,6 +93,9 @@ func HeartbeatFromPB(p *pb.HeartbeatRequest) (h Heartbeat, err error) {
 		return h, block.Errorf(block.Invalid, "heartbeat of node %s names %d volumes, more than %d", h.Node, n, MaxVolumes)
 	}
 	if h.Whole, err = volumesFromPB(p.GetWhole()); err != nil {
+		return h, err
+	}
+	if h.Writers, err = writersFromPB(p.GetWriters()); err != nil {
 		return h, err
 	}
 	h.Dropped, err = SegmentRefsFromPB(p.GetDropped(), MaxDrops)
@@ -146,6 +149,9 @@ func heartbeatReplyFromPB(p *pb.HeartbeatReply) (r HeartbeatReply, err error) {
 		return r, err
 	}
 	if r.Keep, err = IDFromPB[block.VolumeID]("volume", p.GetKeep()); err != nil {
+		return r, err
+	}
+	if r.Fence, err = volumesFromPB(p.GetFence()); err != nil {
 		return r, err
 	}
 	r.Drop, err = SegmentRefsFromPB(p.GetDrop(), MaxDrops)

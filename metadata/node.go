@@ -204,6 +204,8 @@ type Heartbeat struct {
 	Reached Reached
 	// Keeps: it can carry on the changes of a volume that nobody uses.
 	Keeps bool
+	// Writers have sent a message to one of its copies since the last heartbeat (L13). At most MaxVolumes.
+	Writers []ActiveWriter
 	// Machine is as in NodeRegistration. What a daemon said when the cluster was below
 	// level 5 was not kept, so it registers again.
 	Machine string
@@ -246,6 +248,8 @@ type HeartbeatReply struct {
 	Ask []NodeAt
 	// Keep is a volume that nobody uses, and whose changes the node is to carry on; zero: none.
 	Keep block.VolumeID
+	// Fence are volumes that the node is to open and close at once, to fence their gateways (U4).
+	Fence []block.VolumeID
 	// PlaceUpTo is how full the disk may be, in percent, and still get new segments; 0: the
 	// service is of before level 5, which does not tell.
 	PlaceUpTo int

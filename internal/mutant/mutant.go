@@ -136,6 +136,12 @@ const (
 	OutdatedReturns Mutant = "outdated-returns" // a client comes back though others have written meanwhile (A12)
 	AccessStays     Mutant = "access-stays"     // a client goes on though it may not use the volume any more (C9)
 
+	WorkerFencesWriter Mutant = "worker-fences-writer" // repair opens a volume whose gateway still serves clients (L13)
+	UnopenedIgnored    Mutant = "unopened-ignored"     // an opening counts as a fence although some groups are not open (U3)
+	UncleanTrusted     Mutant = "unclean-trusted"      // a volume that was closed uncleanly counts as fenced (U3)
+	FailedUnawaited    Mutant = "failed-unawaited"     // a gateway confirms a revocation while failed writes can still commit (U5)
+	RollRestored       Mutant = "roll-restored"        // a client that was removed from the roll can return (U6)
+
 	AnyRoleIsClient   Mutant = "any-role-is-client"  // a viewer's or daemon's certificate opens volumes that have no list (L15)
 	NameIsCertificate Mutant = "name-is-certificate" // a claimed name matches a client/ID entry (L15)
 
@@ -293,6 +299,7 @@ func OfAvailability() []Mutant {
 		NoRelay,
 		SumNamesVersion, SpanOffChain, TrustSkipsOut,
 		CloseOnQueue, OneVolumeFirst, HoldCountsQueue, NoAllowance, NoDeadline, SocketIsHealth,
+		WorkerFencesWriter, UnopenedIgnored, UncleanTrusted, FailedUnawaited, RollRestored,
 		AnyRoleIsClient, NameIsCertificate,
 		PlaceUnreached, RestoreWaits, AdviceUnchecked, ChangeNeverCancelled, PurgeUnneeded,
 	}

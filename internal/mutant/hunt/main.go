@@ -78,6 +78,12 @@ var (
 		mutant.RoundsAlike:      {"logstore/hydration", rules},
 		mutant.RoundUnmissed:    {"logstore/hydration", rules},
 
+		mutant.WorkerFencesWriter: {"metadata/raftnode", []string{"-test.run", "^TestL13"}},
+		mutant.UnopenedIgnored:    {"metadata/raftnode", []string{"-test.run", "^TestU3"}},
+		mutant.UncleanTrusted:     {"metadata/raftnode", []string{"-test.run", "^TestU3"}},
+		mutant.FailedUnawaited:    {"volume", []string{"-test.run", "^TestU5"}},
+		mutant.RollRestored:       {"metadata/state", []string{"-test.run", "^TestU6"}},
+
 		mutant.ManyGivenUp:      {"metadata/steward", []string{"-test.run", "^TestH6"}},
 		mutant.OneWitness:       {"metadata/steward", []string{"-test.run", "^TestH7"}},
 		mutant.MoveDegraded:     {"metadata/steward", []string{"-test.run", "^TestH5"}},

@@ -1,0 +1,26 @@
+package metadata
+
+import (
+	"github.com/sextantdisk/sextant/internal/block"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+)
+
+// ActiveWriter is an epoch of a volume whose owner reaches a segment daemon (L13).
+type ActiveWriter struct {
+	Volume block.VolumeID
+	Epoch  block.VolumeEpoch
+}
+
+func writerToPB(w ActiveWriter) *pb.ActiveWriter {
+	return &pb.ActiveWriter{Volume: IDToPB(w.Volume), Epoch: uint32(w.Epoch)}
+}
+
+func writersFromPB(all []*pb.ActiveWriter) ([]ActiveWriter, error) {
+	if len(all) > MaxVolumes {
+		return nil, block.Errorf(block.Invalid, "a heartbeat reports %d writers, more than %d", len(all), MaxVolumes)
+	}
+	return tried(all, func(p *pb.ActiveWriter) (ActiveWriter, error) {
+		id, err := IDFromPB[block.VolumeID]("volume", p.GetVolume())
+		return ActiveWriter{Volume: id, Epoch: block.VolumeEpoch(p.GetEpoch())}, err
+	})
+}
