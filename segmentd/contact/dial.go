@@ -3,7 +3,10 @@ package contact
 import (
 	"context"
 	"net"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
@@ -17,6 +20,8 @@ const (
 	DialTimeout = 5 * time.Second
 	// greetTimeout is how long it may take to answer HELLO.
 	greetTimeout = 5 * time.Second
+	// peerSilence is how long a peer's machine may leave packets unacknowledged (L4).
+	peerSilence = 7 * time.Second
 )
 
 // Call says which daemon is called, by whom, and what for.
@@ -42,7 +47,7 @@ func (c Call) Dial(ctx context.Context) (nc net.Conn, r *wire.Reader, w wire.Wel
 	}
 	dialCtx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	conn, err := (&net.Dialer{}).DialContext(dialCtx, "tcp", c.Address)
+	conn, err := dialerFor(c.Purpose).DialContext(dialCtx, "tcp", c.Address)
 	if err != nil {
 		return nil, nil, w, block.Wrap(block.Unavailable, err, "node %s", c.Node)
 	}
@@ -64,6 +69,25 @@ func (c Call) Dial(ctx context.Context) (nc net.Conn, r *wire.Reader, w wire.Wel
 		return nil, nil, w, block.Wrap(block.KindOf(err), err, "node %s at %s", c.Node, c.Address)
 	}
 	return nc, r, w, nil
+}
+
+// dialerFor returns the dialer for a kind of connection. On connections to peers the kernel
+// detects dropped packets (L4). Gateways cannot use that: TCP_USER_TIMEOUT also expires when
+// a daemon with a slow disk stops reading, and unlike a peer's small requests, their records
+// then fill its receive window.
+func dialerFor(p wire.Purpose) *net.Dialer {
+	if p != wire.ForPeers {
+		return &net.Dialer{}
+	}
+	return &net.Dialer{
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second},
+		Control: func(_, _ string, c syscall.RawConn) error {
+			return c.Control(func(fd uintptr) {
+				// Without the option, answerTimeout still ends the connection.
+				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(peerSilence.Milliseconds()))
+			})
+		},
+	}
 }
 
 // greet says HELLO. The daemon must be the very one that was called (R1).

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/wire"
@@ -110,5 +112,29 @@ func TestConnectionIsNotClosedBehindItsOwner(t *testing.T) {
 			t.Fatalf("try %d: %v", try, err)
 		}
 		nc.Close()
+	}
+}
+
+// TestL4OnlyPeersHaveAKernelTimeout: on a gateway's connection it would expire during each
+// slow flush, because the daemon stops reading.
+func TestL4OnlyPeersHaveAKernelTimeout(t *testing.T) {
+	for purpose, want := range map[wire.Purpose]time.Duration{wire.ForPeers: peerSilence, wire.ForWrites: 0, wire.ForReads: 0} {
+		call := calling(answering(t, daemon.Append(nil, 0)))
+		call.Purpose = purpose
+		nc, _, _, err := call.Dial(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		raw, err := nc.(*net.TCPConn).SyscallConn()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var ms int
+		var optErr error
+		err = raw.Control(func(fd uintptr) { ms, optErr = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT) })
+		nc.Close()
+		if got := time.Duration(ms) * time.Millisecond; got != want || err != nil || optErr != nil {
+			t.Errorf("purpose %v: timeout %v, want %v (%v)", purpose, got, want, errors.Join(err, optErr))
+		}
 	}
 }
