@@ -73,6 +73,7 @@ func TestR14AnswerAfterTheLeaseIsNotReturned(t *testing.T) {
 	g := s.open()
 	g.write(0, fill('a', block.Size))
 	g.complete(0, all...)
+	g.favour(0)
 	for _, k := range all[1:] {
 		s.nodes[k].kill()
 	}

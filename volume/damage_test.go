@@ -94,9 +94,9 @@ func TestB3DamagedOnTheWayIsReadElsewhere(t *testing.T) {
 	}
 	for _, k := range all[:5] {
 		s.nodes[k].relay.spit.Store(&spoil)
-		g.v.group(0).roster.Load().links[k].reads.ewma.Store(1)
 	}
-	for range 10 {
+	for _, k := range all[:5] {
+		g.favour(k)
 		g.wantBytes(0, p)
 	}
 	if hits.Load() == 0 || g.v.Counters().CorruptReads.Load() == 0 {
@@ -131,6 +131,7 @@ func TestB3GoodAnswerDuringABadOne(t *testing.T) {
 	g.write(0, p)
 	g.complete(0, all...)
 	x := g.v.group(0)
+	g.favour(1)
 	for _, badFirst := range []bool{false, true} {
 		told := make(answered, 2)
 		o := &readOp{g: x, roster: x.roster.Load(), owner: told, count: 1, dst: make([]byte, block.Size), began: g.v.now()}
@@ -223,21 +224,15 @@ func TestR15LateReadIsAskedElsewhere(t *testing.T) {
 	g.complete(0, all...)
 	release := s.nodes[2].hold(faultfs.Read)
 	slow := g.favour(2)
-	read := func() time.Duration {
-		g.favour(2)
-		began := time.Now()
-		g.wantBytes(0, p)
-		return time.Since(began)
-	}
 	g.v.budget.tokens.Store(3 * hedgeShare)
 	silent := time.Now()
 	for range 3 {
-		if took := read(); took >= time.Second {
-			t.Errorf("a read took %v though an extra one was allowed", took)
+		if g.wantBytes(0, p); slow.mute() {
+			t.Error("a read waited until the daemon was mute, though an extra one was allowed")
 		}
 	}
 	g.v.budget.tokens.Store(0)
-	if read(); time.Since(silent) < hedgeAgain {
+	if g.wantBytes(0, p); time.Since(silent) < hedgeAgain {
 		t.Errorf("a read was asked elsewhere %v after the daemon fell silent, though no extra one was allowed", time.Since(silent))
 	}
 	if n := slow.inFlight.Load(); n != 4 {
@@ -374,28 +369,20 @@ func TestR11FastestCompleteCopyIsAsked(t *testing.T) {
 	g := s.open()
 	g.write(0, fill('a', block.Size))
 	g.complete(0, all...)
-	x := g.v.group(0)
-	for _, l := range x.roster.Load().links {
-		eventually(t, "the connection for reads", func() bool { return l.reads.out.Load() != nil })
-	}
-	for k := range x.roster.Load().links {
-		for i, l := range x.roster.Load().links {
-			l.reads.ewma.Store(int64(1_000_000_000 + i))
-		}
-		x.roster.Load().links[k].reads.ewma.Store(1)
-		before := s.nodes[k].daemon.Counters().Reads.Load()
+	for k, n := range s.nodes {
+		g.favour(k)
+		before := n.daemon.Counters().Reads.Load()
 		g.wantBytes(0, fill('a', block.Size))
-		// On a busy machine another one may be asked, too, and answer first.
 		eventually(t, fmt.Sprintf("node %d, which is the fastest, to be asked", k), func() bool {
-			return s.nodes[k].daemon.Counters().Reads.Load() > before
+			return n.daemon.Counters().Reads.Load() > before
 		})
 	}
 	// A faster one that lacks the read-point is not asked.
+	g.favour(5)
 	release := s.nodes[5].hold(faultfs.Sync)
 	defer release()
 	g.write(0, fill('b', block.Size))
 	before := s.nodes[5].daemon.Counters().Reads.Load()
-	x.roster.Load().links[5].reads.ewma.Store(1)
 	g.wantBytes(0, fill('b', block.Size))
 	if s.nodes[5].daemon.Counters().Reads.Load() != before {
 		t.Error("a copy that is not complete was asked")

@@ -581,17 +581,4 @@ func (g *gateway) letGo(p []byte) {
 	})
 }
 
-// favour has reads of group 0 go to node k first: it seems by far the fastest. All
-// connections for reads are up then; a node that has none yet would be passed over.
-func (g *gateway) favour(k int) *readSide {
-	g.t.Helper()
-	links := g.v.group(0).roster.Load().links
-	for _, l := range links {
-		eventually(g.t, "the connection for reads", l.reads.up)
-		l.reads.ewma.Store(1 << 30)
-	}
-	links[k].reads.ewma.Store(1)
-	return &links[k].reads
-}
-
 var all = []int{0, 1, 2, 3, 4, 5}
