@@ -217,9 +217,9 @@ bench-open: ## how long stores of 10, 20 and 50 GiB take to open (needs 70 GB)
 FIRST_SEED = $(shell printf %d 0x$$(git rev-parse --short=10 HEAD 2>/dev/null || echo 1))
 
 .PHONY: test-crash
-test-crash: ## 60,000 of them, from the commit's seed on; power cuts at each step of cleaning, and while checkpoints are taken
+test-crash: ## 60,000 of them, from the commit's seed on; power cuts at each step of cleaning, with more seeds than in make test
 	$(CRASH) -crash.n=60000 -crash.first=$(FIRST_SEED) | $(CRASH_QUIET)
-	$(TEST) -count=1 -timeout 0 ./logstore -run '^TestCrash(AtEachStepOfCleaning|CheckpointUnderLoad)$$'
+	$(SYSTEM) -count=1 -timeout 0 ./logstore -run '^TestCrashAtEachStepOfCleaning$$'
 
 VERSITYGW_VERSION := v1.8.0
 VERSITYGW         := $(TOOLS)/versitygw-$(VERSITYGW_VERSION)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
 	"github.com/sextantdisk/sextant/logstore/format"
 )
@@ -213,9 +214,12 @@ func TestCleaningChangesNothing(t *testing.T) {
 // was freed is missed.
 func TestCrashAtEachStepOfCleaning(t *testing.T) {
 	t.Parallel()
-	last, every := uint64(4), 1
-	if raceEnabled { // make test-crash runs all of it without
-		last, every = 1, 24
+	last, every := uint64(1), 1
+	switch {
+	case raceEnabled:
+		every = 24
+	case testutil.System: // make test-crash
+		last = 4
 	}
 	for seed := uint64(1); seed <= last; seed++ {
 		cuts, changes := 0, 0

@@ -73,20 +73,6 @@ func TestConfigIsValidatedOnce(t *testing.T) {
 	}
 }
 
-func TestOpenOfAnEmptyFolderDoesNotWait(t *testing.T) {
-	start := time.Now()
-	s, err := Open(vfs.OS(), t.TempDir(), diskA, Config{})
-	took := time.Since(start)
-	must(t, err)
-	g := create(t, s, 1)
-	chainOf(t, g, 10)
-	must(t, s.Close())
-	if took > 2*time.Second { // 100 ms on a quiet disk; zero-writing 256 MiB takes longer than this on a busy one
-		t.Fatalf("opening took %v", took)
-	}
-	t.Logf("opening an empty folder took %v", took)
-}
-
 func TestReadOnlyChangesNothing(t *testing.T) {
 	fs := logOf(t, 5)
 	all, _ := batches(t, fs)

@@ -228,9 +228,15 @@ func TestClientRepeatsUntilThereIsALeader(t *testing.T) {
 
 func TestClientGivesUpWithItsContext(t *testing.T) {
 	m := newMember(t, always(&metadata.Redirect{Reason: "no leader yet"}))
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	_, err := dial(t, metadata.Options{}, m.addr).Volumes(ctx)
+	var err error
+	// The error can quote the member only if its answer came in time. A second call proves that.
+	for limit, calls := 100*time.Millisecond, 0; calls < 2 && limit < time.Minute; limit *= 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		before := m.calls()
+		_, err = dial(t, metadata.Options{}, m.addr).Volumes(ctx)
+		calls = m.calls() - before
+		cancel()
+	}
 	if !errors.Is(err, block.Unavailable) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no leader yet") {
 		t.Fatal(err)
 	}

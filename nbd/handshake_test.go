@@ -259,23 +259,27 @@ func TestN12NothingIsOpenedBeforeGo(t *testing.T) {
 	until(t, "the device is closed", func() bool { return b.Closed.Load() == 1 })
 }
 
+// shortHandshake is a handshake timeout that tests can wait out, and that a client on a busy machine still meets.
+const shortHandshake = time.Second
+
 func TestN12HandshakeDeadline(t *testing.T) {
-	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.HandshakeTimeout = 50 * time.Millisecond })
-	dial(t, s).wantEnd()
-	hello(t, s).wantEnd()
-	c := hello(t, s)
-	c.put([]byte("IHAVEOPT"), u32(goOpt), u32(10), []byte("half"))
-	c.wantEnd()
+	t.Parallel()
+	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.HandshakeTimeout = shortHandshake })
+	opened := session(t, s, "disk")
+	silent, greeted, half := dial(t, s), hello(t, s), hello(t, s)
+	half.put([]byte("IHAVEOPT"), u32(goOpt), u32(10), []byte("half"))
+	silent.wantEnd()
+	greeted.wantEnd()
+	half.wantEnd()
 	// A client that has opened an export has all the time there is.
-	c = session(t, s, "disk")
-	<-time.After(100 * time.Millisecond)
-	c.alive()
+	<-time.After(shortHandshake)
+	opened.alive()
 }
 
 // nbdinfo --list asks two questions about each of 4,096 volumes, which takes it longer
 // than the handshake may: the time begins anew with each option.
 func TestN12ListOfManyVolumes(t *testing.T) {
-	const limit = time.Second
+	const limit = shortHandshake
 	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.HandshakeTimeout = limit })
 	c, began, asked := hello(t, s), time.Now(), 0
 	for ; asked < 2*4096 || time.Since(began) < 3*limit/2; asked++ {
@@ -294,10 +298,11 @@ func TestN12ListOfManyVolumes(t *testing.T) {
 
 // The time that the backend takes is not counted.
 func TestN12SlowOpenIsNotTheClientsFault(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, func(c *nbd.Config, b *nbdtest.Backend) {
-		c.HandshakeTimeout = 200 * time.Millisecond
+		c.HandshakeTimeout = shortHandshake
 		b.OnOpen = func(_ context.Context, name string) error {
-			<-time.After(300 * time.Millisecond)
+			<-time.After(3 * shortHandshake / 2)
 			if name == "ro" {
 				return block.Errorf(block.Held, "another gateway holds it")
 			}

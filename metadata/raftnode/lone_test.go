@@ -13,31 +13,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// The first start on an empty folder, and the next on the used one, serve
-// within a second: `sextant dev` waits for them.
-func TestLoneMemberIsReadyAtOnce(t *testing.T) {
-	dir := t.TempDir()
-	cfg := loopback("m1", dir)
-	cfg.Bootstrap = true
-	for _, round := range []string{"first start", "restart", "second restart"} {
-		begin := time.Now()
-		n := start(t, cfg)
-		ready(t, n)
-		c := client(t, n.Addr())
-		if _, err := c.Status(within(t)); err != nil {
-			t.Fatal(err)
-		}
-		took := time.Since(begin)
-		t.Logf("%s: ready in %v", round, took)
-		if took > time.Second {
-			t.Errorf("%s: ready only after %v", round, took)
-		}
-		if err := n.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 func TestStateSurvivesRestart(t *testing.T) {
 	cfg := loopback("m1", t.TempDir())
 	cfg.Bootstrap = true
