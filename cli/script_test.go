@@ -47,11 +47,8 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// scriptTimeout bounds all scripts together.
-const scriptTimeout = 10 * time.Minute
-
-// eventualTimeout bounds the command "eventually".
-const eventualTimeout = 20 * time.Second
+// eventualTimeout bounds the command "eventually" and the start of a daemon.
+var eventualTimeout = testutil.Patience()
 
 // posixTools are the only programs, beside sextant, that scripts of the default tier can run.
 var posixTools = []string{"cat", "chmod", "cp", "grep", "ls", "mkdir", "mv", "rm", "sed", "sh", "tr"}
@@ -119,7 +116,7 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 			d.Kill()
 		})
 	}
-	ctx, cancel := contextOf(30 * time.Second)
+	ctx, cancel := contextOf(eventualTimeout)
 	defer cancel()
 	ts.Check(d.Start(ctx))
 	for _, key := range []string{"listen", "raft", "http", "nbd", "socket", "metadata", "node", "volume", "console"} {
