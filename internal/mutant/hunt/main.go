@@ -205,7 +205,7 @@ var sane = map[string][]string{
 	"nbd":       {"-test.run", "^Test(A6|C[12][A-Z])"},
 }
 
-// roundMax bounds one round; a hunt that takes longer shows nothing. make test gives those of machines the time
+// roundMax bounds one round; a hunt that takes longer shows nothing. make test-system gives those of machines the time
 // that others leave.
 const roundMax = 10 * time.Minute
 
@@ -307,7 +307,7 @@ func packages(all []prey) (pkgs []string) {
 
 // build compiles the tests of packages with the mutants, and tells where they are.
 func build(dir string, pkgs []string) (map[string]string, error) {
-	args := []string{"test", "-c", "-tags", "mutants", "-ldflags=-s -w", "-o", dir + "/"}
+	args := []string{"test", "-c", "-tags", "mutants,system", "-ldflags=-s -w", "-o", dir + "/"}
 	built := map[string]string{}
 	for _, pkg := range pkgs {
 		args = append(args, "./"+pkg)
