@@ -309,9 +309,10 @@ silence-show: ## five of nine machines are silent FOR (15m): nothing is copied, 
 	$(SOAK) ./integration -run TestH6FiveOfNineSilent -count=1 -v -timeout 60m -silent.for=$(or $(FOR),15m) | grep -v '^=== '
 
 .PHONY: upgrade-show
-upgrade-show: deps ## every daemon restarted in turn while fio writes and verifies SIZE (512) MiB; then the same from the released build to this one
-	$(SOAK) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.size=$(or $(SIZE),512) | grep -v '^=== '
-	$(SOAK) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.size=$(or $(SIZE),512) -restart.released | grep -v '^=== '
+upgrade-show: deps ## every daemon restarted in turn while fio writes and verifies SIZE (512) MiB; then the same as an upgrade from each release, or FROM a commit
+	for from in $(or $(FROM),'' e4c845d 7f5571e6); do \
+		$(SOAK) ./integration -run TestH8RestartsMoveNothing -count=1 -v -timeout 30m -restart.size=$(or $(SIZE),512) -restart.from=$$from | grep -v '^=== '; \
+	done
 
 .PHONY: record-restart
 record-restart: deps ## every daemon restarted in turn, recorded as a test of the alerts: none may fire

@@ -22,13 +22,14 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// releasedWrite makes the archive anew, with the binary that SEXTANT_BINARY names.
-var releasedWrite = flag.Bool("released.write", false, "TestReleasedFolders: write testdata/released.tar.zst instead of opening it")
+var releasedWrite = flag.String("released.write", "", "TestReleasedFolders writes the archive of this commit, and tests nothing")
 
-// released are the folders of a metadata member and six segment daemons, as commit
-// e4c845d has written them: logs of several files, a member that lags, everything
-// ended by SIGKILL.
-const released = "testdata/released.tar.zst"
+// releases are the commits that were released, oldest first.
+var releases = []string{releasedCommit, "7f5571e6"}
+
+// releasedArchive holds the data directories of a metadata member and six segment daemons, as
+// a release has written them: logs of several files, a copy that lags, everything ended by SIGKILL.
+func releasedArchive(commit string) string { return "testdata/released-" + commit + ".tar.zst" }
 
 // releasedBlocks is the length of the volume in them, of groups of releasedGroup.
 const (
@@ -58,12 +59,18 @@ func releasedContent(b int) []byte {
 // is written to.
 func TestReleasedFolders(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	if *releasedWrite {
-		writeReleased(t, dir)
+	if *releasedWrite != "" {
+		writeReleased(t, *releasedWrite)
 		return
 	}
-	unpack(t, released, dir)
+	for _, commit := range releases {
+		t.Run(commit, func(t *testing.T) { openReleased(t, commit) })
+	}
+}
+
+func openReleased(t *testing.T, commit string) {
+	dir := t.TempDir()
+	unpack(t, releasedArchive(commit), dir)
 	c := cluster.Start(t, cluster.Options{Dir: dir, Extra: releasedFlags()})
 	conn := dial(t, c.URI(0, "v"))
 	if n := conn.Size(); n != releasedBlocks*block.Size {
@@ -92,9 +99,10 @@ func releasedFlags() map[string][]string {
 	return map[string][]string{"segment": {"--log-file-size", "1MiB", "--capacity", "64MiB"}}
 }
 
-// writeReleased has the released build write the archive.
-func writeReleased(t *testing.T, dir string) {
-	c := cluster.Start(t, cluster.Options{Dir: dir, Extra: releasedFlags()})
+// writeReleased builds a release and has it write its archive.
+func writeReleased(t *testing.T, commit string) {
+	dir := t.TempDir()
+	c := cluster.Start(t, cluster.Options{Binary: buildCommit(t, commit), Dir: dir, Extra: releasedFlags()})
 	mustCreateSized(t, c, "v", "4MiB", releasedGroup)
 	conn := dial(t, c.URI(0, "v"))
 	for turn := range 3 {
@@ -108,7 +116,7 @@ func writeReleased(t *testing.T, dir string) {
 		}
 	}
 	c.KillAll()
-	pack(t, dir, released)
+	pack(t, dir, releasedArchive(commit))
 }
 
 func releasedTurn(conn *stamp.Conn, b, turn int) error {

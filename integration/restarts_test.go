@@ -17,9 +17,9 @@ import (
 )
 
 var (
-	restartSize     = flag.Int("restart.size", 16, "MiB of the volume of TestH8RestartsMoveNothing")
-	restartRecord   = flag.String("restart.record", "", "TestH8RestartsMoveNothing writes here what a Prometheus would have seen, as a test of alerts")
-	restartReleased = flag.Bool("restart.released", false, "TestH8RestartsMoveNothing begins with the released build")
+	restartSize   = flag.Int("restart.size", 16, "MiB of the volume of TestH8RestartsMoveNothing")
+	restartRecord = flag.String("restart.record", "", "TestH8RestartsMoveNothing writes here what a Prometheus would have seen, as a test of alerts")
+	restartFrom   = flag.String("restart.from", "", "TestH8RestartsMoveNothing begins with the build of this commit")
 )
 
 // judged runs fio, which writes a whole volume at random and reads it back, again and again. The
@@ -60,14 +60,17 @@ func judged(t *testing.T, uri string, size block.ByteCount) (end func() int) {
 
 // TestH8RestartsMoveNothing restarts every daemon in turn as OPERATING.md says, while fio writes
 // and verifies: no request fails, and no copy is made anew, though repair waits for 5 s only.
-// With -restart.released each daemon comes back as this build, and has been the released one.
-// make upgrade-show runs both, long enough to judge.
+// With -restart.from each daemon starts as that release and comes back as this build.
+// make upgrade-show runs it without, and from each release, long enough to judge.
 func TestH8RestartsMoveNothing(t *testing.T) {
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "sextant")
 	install(t, cluster.Build(t), program)
-	if *restartReleased {
-		install(t, buildReleased(t), program)
+	upgrade := *restartFrom != ""
+	// The first release has neither settings nor maintenance.
+	first := *restartFrom == releasedCommit
+	if upgrade {
+		install(t, buildCommit(t, *restartFrom), program)
 	}
 	size := block.ByteCount(*restartSize) * block.MiB
 	c := cluster.Start(t, cluster.Options{Binary: program, Metadata: 3, Gateways: 2, Segments: 9, Extra: rollingLogs()})
@@ -81,10 +84,11 @@ func TestH8RestartsMoveNothing(t *testing.T) {
 		defer end(*restartRecord)
 	}
 
-	if *restartReleased {
-		install(t, cluster.Build(t), program)
-	} else {
+	if !first {
 		sextant("cluster", "set", "repair-after=5s")
+	}
+	if upgrade {
+		install(t, cluster.Build(t), program)
 	}
 	restart := func(d *cluster.Daemon) {
 		t.Helper()
@@ -101,7 +105,7 @@ func TestH8RestartsMoveNothing(t *testing.T) {
 		healthy()
 	}
 	for _, d := range c.Segments {
-		if *restartReleased { // maintenance needs the newer format
+		if first {
 			restart(d)
 			healthy()
 			continue
@@ -117,12 +121,15 @@ func TestH8RestartsMoveNothing(t *testing.T) {
 	end = judged(t, c.URI(1, "v"), size)
 	restart(c.Gateways[0])
 	rounds += end()
-	if *restartReleased {
+	if upgrade {
 		sextant("cluster", "upgrade")
 	}
 	healthy()
 	if after := copies(t, client); strings.Join(after, "\n") != strings.Join(before, "\n") {
 		t.Errorf("copies were made anew:\nbefore %v\nafter  %v", before, after)
+	}
+	if upgrade {
+		t.Logf("upgraded from %s", *restartFrom)
 	}
 	t.Logf("%d daemons restarted in %v, %d rounds of %v written and verified, no error, no copy made anew",
 		len(c.All()), time.Since(began).Round(100*time.Millisecond), rounds, size)
