@@ -132,6 +132,8 @@ var (
 		mutant.OldKeyGoes:      {"volume", []string{"-test.run", "^TestE8OldData"}},
 		mutant.MomentUnasked:   {"metadata/state", []string{"-test.run", "^TestE8KeysOfTheBackup"}},
 
+		mutant.NoRelay: {"metadata", []string{"-test.run", "^TestL14"}},
+
 		mutant.NonceAgain: {"volume/seal", nil},
 		mutant.TagIgnored: {"volume/seal", nil},
 
