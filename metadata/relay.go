@@ -2,9 +2,11 @@ package metadata
 
 import (
 	"context"
+	"errors"
 	"net"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 
 	"github.com/sextantdisk/sextant/internal/tunnel"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
@@ -25,7 +27,9 @@ func dialRelayed(ctx context.Context, member grpc.ClientConnInterface, leader st
 	}
 	if err != nil {
 		cancel()
-		return nil, err
+		// gRPC would give a wrapped status to the waiting calls as their own. For them this is
+		// only a connection that failed.
+		return nil, errors.New("relay: " + status.Convert(err).Message())
 	}
 	near, far := net.Pipe()
 	go func() {

@@ -147,3 +147,28 @@ func TestD8NewMemberLearnsBeforeItVotes(t *testing.T) {
 		t.Error("it was never seen to learn")
 	}
 }
+
+// TestD8VoteWithoutTheLargestZone: the daemons that volumes need are enough, however many
+// disks the lost zone had.
+func TestD8VoteWithoutTheLargestZone(t *testing.T) {
+	// A letter is a daemon in that zone; a capital one has called.
+	for daemons, want := range map[string]bool{
+		"aaaaaBBCC": true,
+		"aaaaaBBCc": true,
+		"aaaaaBbCc": false,
+		"aaaaaBBcc": false,
+		"aaaaaBBc":  false, // only one zone has called
+		"AAAAAbbcc": true,
+		"aaaaabbcc": false,
+	} {
+		w := newWorld(len(daemons), 2)
+		for i, d := range daemons {
+			zone := strings.ToLower(string(d))
+			w.mu.nodes[block.DiskID{byte(i + 1)}].zone = block.Zone(zone)
+			if zone != string(d) {
+				w.calls(byte(i), position(2, 5))
+			}
+		}
+		w.want(t, position(2, 5), want, daemons)
+	}
+}

@@ -123,16 +123,24 @@ func (a *agreement) redirect(why string) error {
 			r.Reason += ", and there is no leader: " + a.aloneHint(members)
 		}
 	}
-	if id != "" && string(id) != string(a.member) {
-		a.fsm.view(func(s *state.State) {
-			for _, m := range s.Members() {
-				if string(m.ID) == string(id) {
-					r.Leader = m.Address
-				}
-			}
-		})
-	}
+	r.Leader = a.otherLeader()
 	return r
+}
+
+// otherLeader returns the API address of the leader, or "" if there is none or this member leads.
+func (a *agreement) otherLeader() (address string) {
+	_, id := a.raft.LeaderWithID()
+	if id == "" || string(id) == string(a.member) {
+		return ""
+	}
+	a.fsm.view(func(s *state.State) {
+		for _, m := range s.Members() {
+			if string(m.ID) == string(id) {
+				address = m.Address
+			}
+		}
+	})
+	return address
 }
 
 // apply is the one place where commands go to Raft, and where the state

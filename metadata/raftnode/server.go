@@ -70,6 +70,7 @@ func (n *Node) serve() {
 	)
 	pb.RegisterMetadataServer(n.grpc, newServer(n))
 	pb.RegisterGatewaysServer(n.grpc, &gatewayServer{node: n})
+	pb.RegisterRelayServer(n.grpc, &relayServer{node: n})
 	state := health.NewServer()
 	healthpb.RegisterHealthServer(n.grpc, state)
 	reflection.Register(n.grpc)

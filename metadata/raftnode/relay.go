@@ -1,0 +1,71 @@
+package raftnode
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/tunnel"
+	"github.com/sextantdisk/sextant/metadata"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+)
+
+const (
+	// relaysMax bounds the connections that a member relays: one for each daemon that is
+	// cut off from the leader.
+	relaysMax = 1024
+	// relayCheckEvery is how often a relay checks that its target still leads.
+	relayCheckEvery = 100 * time.Millisecond
+)
+
+// relayServer carries connections to the leader for callers that cannot reach it (L14). It
+// dials nothing but its current leader, so it is no proxy to anywhere else.
+type relayServer struct {
+	pb.UnimplementedRelayServer
+	node   *Node
+	active atomic.Int32
+}
+
+// Relay carries one connection until either end closes it or the leader changes.
+func (s *relayServer) Relay(stream grpc.BidiStreamingServer[pb.RelayFrame, pb.RelayFrame]) error {
+	defer s.active.Add(-1)
+	if s.active.Add(1) > relaysMax || mutant.On(mutant.NoRelay) {
+		return metadata.ToStatus(s.node.redirect("relays too many connections already"))
+	}
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	leader := s.node.otherLeader()
+	if leader == "" || leader != first.GetLeader() {
+		return metadata.ToStatus(s.node.redirect("relays only to its current leader"))
+	}
+	conn, err := (&net.Dialer{Timeout: reachTimeout}).DialContext(stream.Context(), "tcp", leader)
+	if err != nil {
+		return metadata.ToStatus(s.node.redirect("cannot reach the leader either: " + err.Error()))
+	}
+	defer conn.Close()
+	if err := stream.Send(&pb.RelayFrame{}); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	go func() {
+		// Calls to a leader that hangs must not outlast the election of the next one.
+		defer conn.Close()
+		every(ctx, relayCheckEvery, func() {
+			if s.node.otherLeader() != leader {
+				cancel()
+			}
+		})
+	}()
+	tunnel.Carry(conn, func(data []byte) error { return stream.Send(&pb.RelayFrame{Data: data}) }, func() ([]byte, error) {
+		frame, err := stream.Recv()
+		return frame.GetData(), err
+	})
+	return nil
+}
