@@ -2,6 +2,7 @@ package attach
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/sextantdisk/sextant/attach/greet"
@@ -20,6 +21,7 @@ const (
 
 // askSize asks the gateway whether the volume has grown (A8). If it has, the event comes once the requests
 // in flight have ended. Those that hang do so here, where the driver still takes a new socket.
+// The gateway lifts the volume's limits for both waits, so that each takes milliseconds.
 func (k *Keeper) askSize(ctx context.Context) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -27,21 +29,22 @@ func (k *Keeper) askSize(ctx context.Context) {
 		return
 	}
 	k.mu.asking = true
-	gateway, name, size := k.cfg.Gateways[k.machine.at], greet.Name{Volume: k.device.ID, Client: k.cfg.Client}.String(), k.mu.status.Size
+	gateway, name, size := k.cfg.Gateways[k.machine.at], greet.Name{Volume: k.device.ID, Client: k.cfg.Client}, k.mu.status.Size
 	k.run(ctx, func() event {
 		defer func() {
 			k.mu.Lock()
 			k.mu.asking = false
 			k.mu.Unlock()
 		}()
-		asking, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		e, err := greet.Ask(asking, gateway, name)
+		e, err := ask(ctx, gateway, name)
 		if err != nil {
 			return event{what: ticked}
 		}
 		if e.Size <= size {
 			return event{what: greeted}
+		}
+		if !liftLimits(ctx, gateway, name) {
+			return event{what: ticked}
 		}
 		drained := aside(k.device.drain)
 		select {
@@ -54,8 +57,27 @@ func (k *Keeper) askSize(ctx context.Context) {
 			_ = within(resizeLong, drained) // the device does not grow now
 			return event{what: ticked}
 		}
+		// The first wait may have outlasted the lift, or the gateway.
+		if !liftLimits(ctx, gateway, name) {
+			return event{what: ticked}
+		}
 		return event{what: ticked, size: e.Size}
 	})
+}
+
+func ask(ctx context.Context, gateway greet.Address, name greet.Name) (greet.Export, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	return greet.Ask(ctx, gateway, name.String())
+}
+
+// liftLimits asks the gateway to let the volume's requests past its limits for a few seconds,
+// and reports whether the gateway answered. An older gateway refuses the option as an unknown
+// export, and the device grows without the lift.
+func liftLimits(ctx context.Context, gateway greet.Address, name greet.Name) bool {
+	name.Growing = true
+	_, err := ask(ctx, gateway, name)
+	return err == nil || errors.Is(err, block.NotFound)
 }
 
 // grow gives the device a new size, if its socket lives; else the next askSize tries again. It never shrinks.

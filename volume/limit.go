@@ -16,6 +16,14 @@ import (
 // limitBurst is for how many seconds a client that was idle may go at any pace.
 const limitBurst = 30
 
+const (
+	// liftFor is how long limits are lifted when a client's device is about to grow (A8).
+	liftFor = 3 * time.Second
+	// liftsPerSize bounds how often that is granted for one size of the volume, so that a
+	// client cannot escape its limits by asking again and again. A device asks twice.
+	liftsPerSize = 8
+)
+
 // limits hold requests of clients back (rule H25). Both buckets may be overdrawn by one request, of
 // whatever length; the next one waits until that is paid.
 type limits struct {
@@ -26,6 +34,26 @@ type limits struct {
 		sync.Mutex
 		as              metadata.Limits
 		requests, bytes *rate.Limiter // nil: no limit
+
+		liftedUntil time.Time
+		liftedSize  block.ByteCount // of the volume, at the last lift
+		lifts       int             // granted at that size
+	}
+}
+
+// LiftLimits lets requests past the volume's limits for a few seconds, because a client's device
+// is about to grow to size. Newer kernels wait for all requests in flight then, and hang if the
+// connection is lost meanwhile (A8).
+func (v *Volume) LiftLimits(size block.ByteCount) {
+	l := &v.limits
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if size > l.mu.liftedSize {
+		l.mu.liftedSize, l.mu.lifts = size, 0
+	}
+	if l.mu.lifts < liftsPerSize {
+		l.mu.lifts++
+		l.mu.liftedUntil = l.clock.Now().Add(liftFor)
 	}
 }
 
@@ -64,6 +92,9 @@ func (l *limits) take(n block.ByteCount) (wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.clock.Now()
+	if now.Before(l.mu.liftedUntil) {
+		return 0
+	}
 	for _, b := range []*rate.Limiter{l.mu.requests, l.mu.bytes} {
 		if b == nil {
 			continue

@@ -95,3 +95,24 @@ func TestH25WaitEndsWithTheConnection(t *testing.T) {
 		}
 	}
 }
+
+// TestA8LimitsAreLiftedWhileADeviceGrows, briefly, and only a few times for each size.
+func TestA8LimitsAreLiftedWhileADeviceGrows(t *testing.T) {
+	h, hand := limitedTo(metadata.Limits{Bandwidth: metadata.MinBandwidth})
+	held := func() bool { return h.v.limits.take(block.GiB) > 0 }
+	if held() || !held() {
+		t.Fatal("only the first large request should pass")
+	}
+	for i := range liftsPerSize + 2 {
+		h.v.LiftLimits(block.GiB)
+		if got, want := held(), i >= liftsPerSize; got != want {
+			t.Errorf("after lift %d a request is held: %v, want %v", i+1, got, want)
+		}
+		if hand.Advance(liftFor); !held() {
+			t.Errorf("lift %d does not end", i+1)
+		}
+	}
+	if h.v.LiftLimits(2 * block.GiB); held() {
+		t.Error("the next growth gets no lift")
+	}
+}

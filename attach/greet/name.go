@@ -14,13 +14,19 @@ type Name struct {
 	Client     string        // how the client calls itself (A6)
 	Attachment string        // what it comes back to (A12); NewAttachment: it begins one
 	Patience   time.Duration // how long its requests may wait for a quorum (B5); 0: as the gateway likes
+	// Growing asks the gateway to lift the volume's limits while the client's device grows (A8).
+	// It is sent as ?growing, in place of a patience.
+	Growing bool
 }
 
 // NewAttachment has the gateway begin an attachment. NBD_INFO_NAME tells the name by which the client comes
 // back.
 const NewAttachment = "new"
 
-const patienceOption = "patience="
+const (
+	patienceOption = "patience="
+	growingOption  = "growing"
+)
 
 // String is the name as it is sent.
 func (n Name) String() string {
@@ -31,7 +37,9 @@ func (n Name) String() string {
 			s += "/" + n.Attachment
 		}
 	}
-	if n.Patience != 0 {
+	if n.Growing {
+		s += "?" + growingOption
+	} else if n.Patience != 0 {
 		s += "?" + patienceOption + n.Patience.String()
 	}
 	return s
@@ -41,7 +49,7 @@ func (n Name) String() string {
 func ParseName(s string) (Name, error) {
 	var n Name
 	path, options, more := strings.Cut(s, "?")
-	if more {
+	if n.Growing = options == growingOption; more && !n.Growing {
 		text, known := strings.CutPrefix(options, patienceOption)
 		d, err := time.ParseDuration(text)
 		if !known || err != nil || d < 0 {

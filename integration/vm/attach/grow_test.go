@@ -13,8 +13,8 @@ import (
 //go:embed guest/slow.sh
 var slowScript string
 
-// TestA8GrowsWhileRequestsAreSlow: the limits of two volumes let each request wait for seconds, and
-// one loses its gateway meanwhile. Both devices grow, and no request fails.
+// TestA8GrowsWhileRequestsAreSlow: one volume's limit would hold its requests for minutes. The other
+// has no write quorum, and loses its gateway meanwhile. Both devices grow, and no request fails.
 func TestA8GrowsWhileRequestsAreSlow(t *testing.T) {
 	newStage(t).run(t, 3*time.Minute, vm.Options{Script: slowScript, Tools: []string{"fio"}, NewerKernel: true})
 }

@@ -162,6 +162,16 @@ func (s *stage) act(ctx context.Context, what string, arguments []string) error 
 		s.awake[at] = awake
 		time.AfterFunc(silentFor, func() { defer close(awake); _ = g.Resume() }) // the test may have ended it
 		return g.Pause()
+	case "stall", "unstall": // half of the segment daemons, so that volumes of six copies have no write quorum
+		for _, d := range s.c.Segments[:3] {
+			signal := d.Pause
+			if what == "unstall" {
+				signal = d.Resume
+			}
+			if err := signal(); err != nil {
+				return err
+			}
+		}
 	case "mend":
 		return s.mend(ctx)
 	default:
