@@ -86,6 +86,15 @@ groups:
           todo: "Start a gateway: `sextant volume list` names the volumes. Clients that know only the lost one have to connect elsewhere."
           runbook_url: https://github.com/sextantdisk/sextant/blob/main/docs/TROUBLESHOOTING.md#a-gateway-is-lost
 
+      - alert: SextantGatewayDown
+        expr: count(max by (gateway) (sextant_gateway_up) == 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Gateways that ended without shutting down, or cannot reach the metadata service: {{ $value }}"
+          todo: "Start the gateways that `sextant status` names. Clients cannot attach or fail over there."
+          runbook_url: https://github.com/sextantdisk/sextant/blob/main/docs/TROUBLESHOOTING.md#a-gateway-is-lost
+
       - alert: SextantCopiesLacking
         expr: |
           max(min_over_time(sextant_copies_incomplete[15m])) > 0

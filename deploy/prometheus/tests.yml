@@ -158,6 +158,24 @@ tests:
       - {series: 'sextant_volumes_without_gateway{instance="m1"}', values: '0x4 3 0x14'}
     alert_rule_test: [{alertname: SextantGatewayGone, eval_time: 5m}, {alertname: SextantGatewayGone, eval_time: 6m}]
 
+  - name: an idle gateway has died
+    interval: 1m
+    input_series:
+      - {series: 'sextant_metadata_serving{instance="m1"}', values: '1x20'}
+      - {series: 'sextant_gateway_up{instance="m1",gateway="g1-0a"}', values: '1x20'}
+      - {series: 'sextant_gateway_up{instance="m1",gateway="g2-0b"}', values: '1 0x19'}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples: [{labels: 'ALERTS{alertname="SextantGatewayDown",alertstate="firing",severity="warning"}', value: 1}]
+
+  - name: it is started again
+    interval: 1m
+    input_series:
+      - {series: 'sextant_metadata_serving{instance="m1"}', values: '1x20'}
+      - {series: 'sextant_gateway_up{instance="m1",gateway="g2-0b"}', values: '1 0 0 stale'}
+      - {series: 'sextant_gateway_up{instance="m1",gateway="g2-0c"}', values: '_ _ _ 1x17'}
+    alert_rule_test: [{alertname: SextantGatewayDown, eval_time: 7m}]
+
   - name: copies are not completed
     interval: 1m
     input_series:
