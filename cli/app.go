@@ -27,6 +27,7 @@ func Main(version string, args []string, stdout, stderr io.Writer) int {
 		return 0
 	} else if !asked {
 		args = understand(app, args)
+		app.Metadata[argumentsKey] = args
 	}
 	err := keyless(args)
 	if err == nil {
@@ -94,6 +95,7 @@ func newApp(version string, stdout, stderr io.Writer) *cli.App {
 		EnableBashCompletion: true,
 		ExitErrHandler:       func(*cli.Context, error) {},
 		OnUsageError:         onUsageError,
+		Metadata:             map[string]any{},
 		CommandNotFound:      nil,
 		Action:               unknownCommand,
 		Commands: []*cli.Command{

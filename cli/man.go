@@ -10,7 +10,7 @@ import (
 const manDescription = `**sextant dev** runs a whole system in one process, to try it. The daemons of a cluster are **sextant metadata**, ` +
 	`**sextant segment** and **sextant nbd**. All other commands ask them, and find them by --metadata.
 
-Flags also come from variables: --metadata from SEXTANT_METADATA. Daemons read them from the file of --config, too, ` +
+Flags also come from variables: --metadata from SEXTANT_METADATA. A command names on standard error each variable that changes what it does. Daemons read them from the file of --config, too, ` +
 	`which has lines such as zone = "a". Those that systemd starts have such files in /etc/sextant.
 
 Commands end with status 0 when they are done, 1 when they have failed, and 2 for bad usage. ` +

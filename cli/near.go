@@ -98,10 +98,11 @@ func misspelt(commands []*cli.Command, environ []string) (found []string) {
 	return found
 }
 
-// warnOfVariables tells of misspelt variables before anything is done without them.
+// warnOfVariables tells of misspelt variables before anything is done without them, and names those that take effect.
 func warnOfVariables(c *cli.Context) error {
 	for _, m := range misspelt(c.App.Commands, os.Environ()) {
 		fmt.Fprintf(c.App.ErrWriter, "sextant: %s\n", m)
 	}
+	nameVariables(c)
 	return nil
 }

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+)
+
+// argumentsKey is the key in App.Metadata of the command line, as understand has rewritten it.
+const argumentsKey = "arguments"
+
+// connectionFlags say where the cluster is, who asks and how to print. Users export their
+// variables for a whole session, and they do not change what a command does.
+var connectionFlags = []string{"metadata", "gateway", "certs", "cluster-tls", "tls-certificates", "output"}
+
+// nameVariables prints each variable that sets one of the command's flags (L17). A process
+// cannot tell a variable that was meant for it from one that was exported for another
+// command. Values are left out, because they may be secret.
+func nameVariables(c *cli.Context) {
+	args, _ := c.App.Metadata[argumentsKey].([]string)
+	if end := slices.Index(args, "--"); end >= 0 {
+		args = args[:end]
+	}
+	daemon := lookFlag(c.Command.Flags, "pprof") != nil
+	for _, f := range c.Command.Flags {
+		name := f.Names()[0]
+		onCommandLine := slices.ContainsFunc(args, func(arg string) bool { return arg == "--"+name || strings.HasPrefix(arg, "--"+name+"=") })
+		documented, ok := f.(cli.DocGenerationFlag)
+		if !ok || onCommandLine || !daemon && slices.Contains(connectionFlags, name) {
+			continue
+		}
+		for _, variable := range documented.GetEnvVars() {
+			switch {
+			case os.Getenv(variable) == "":
+			case daemon && c.Bool("log-json"):
+				slog.New(slog.NewJSONHandler(c.App.ErrWriter, nil)).Info("a flag is set by a variable", "flag", "--"+name, "variable", variable)
+			default:
+				fmt.Fprintf(c.App.ErrWriter, "sextant: --%s is set by the variable %s\n", name, variable)
+			}
+		}
+	}
+}
