@@ -134,6 +134,13 @@ var (
 
 		mutant.NoRelay: {"metadata", []string{"-test.run", "^TestL14"}},
 
+		mutant.CloseOnQueue:    {"volume", []string{"-test.run", "^TestL1Burst"}},
+		mutant.OneVolumeFirst:  {"internal/flow", nil},
+		mutant.HoldCountsQueue: {"volume/pg", []string{"-test.run", "^TestL2"}},
+		mutant.NoAllowance:     {"nbd", []string{"-test.run", "^TestL3"}},
+		mutant.NoDeadline:      {"internal/flow", nil},
+		mutant.SocketIsHealth:  {"volume/pg", []string{"-test.run", "^TestL5"}},
+
 		mutant.NonceAgain: {"volume/seal", nil},
 		mutant.TagIgnored: {"volume/seal", nil},
 
