@@ -1,0 +1,51 @@
+package lint
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestTreeUnitOrder checks the order in which systemd stops the packaged units, which is the
+// reverse of After=. Whatever writes must stop before what it writes through.
+func TestTreeUnitOrder(t *testing.T) {
+	units, err := filepath.Glob(filepath.Join(root, "systemd", "*.service"))
+	if err != nil || len(units) == 0 {
+		t.Fatalf("no units: %v", err)
+	}
+	after := map[string][]string{}
+	for _, file := range units {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		unit := filepath.Base(file)
+		for line := range strings.Lines(strings.ReplaceAll(string(text), "@%i", "@")) {
+			key, value, _ := strings.Cut(line, "=")
+			for _, other := range strings.Fields(value) {
+				switch key {
+				case "After":
+					after[unit] = append(after[unit], other)
+				case "Before":
+					after[other] = append(after[other], unit)
+				}
+			}
+		}
+	}
+	for _, order := range [][2]string{
+		{"sextant-attach@.service", "sextant-attach-helper@.service"},
+		{"sextant-attach-helper@.service", "sextant-nbd.service"},
+		{"sextant-attach-helper@.service", "sextant-nbd.socket"},
+		{"sextant-attach-helper@.service", "network-online.target"},
+		{"libvirt-guests.service", "sextant-nbd.service"},
+		{"sextant-nbd.service", "network-online.target"},
+		{"sextant-segment@.service", "network-online.target"},
+		{"sextant-metadata@.service", "network-online.target"},
+	} {
+		if !slices.Contains(after[order[0]], order[1]) {
+			t.Errorf("nothing makes %s stop before %s", order[0], order[1])
+		}
+	}
+}
