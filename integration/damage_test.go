@@ -3,10 +3,12 @@
 package integration
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -40,8 +42,8 @@ func TestDamageIsMet(t *testing.T) {
 			mustCreate(t, c, "v")
 			image := randomFile(t, damagedBytes, 2)
 			tool(t, "libnbd-bin", "nbdcopy", "--flush", image, c.URI(0, "v"))
-			// The one that clients read from: what lies in another's log is
-			// met only now and then before it is needed.
+			sextant, _ := operator(t, c)
+			sextant("status", "--wait", "healthy", "--timeout", "2m") // the victim has all the data
 			victim, segment := mustHome(t, c, "v")
 			log := filepath.Join(c.DataDir(victim), "log")
 			// A log can be looked into only while nobody has it open.
@@ -59,12 +61,49 @@ func TestDamageIsMet(t *testing.T) {
 				mustReadBack(t, c.URI(0, "v"), image)
 				at.flip(t)
 			}
-			look := func() { mustReadBack(t, c.URI(0, "v"), image) }
+			look := func() { mustReadDamage(t, c, victim, image) }
 			if d.scrubbed {
 				look = func() { mustScrub(t, c, victim) }
 			}
 			mustBeMet(t, c, victim, image, look)
 		})
+	}
+}
+
+// mustReadDamage reads the volume while the victim is the only daemon that runs, so that no other
+// copy can answer. The read of the damaged block waits until the others are back.
+func mustReadDamage(t *testing.T, c *cluster.Cluster, victim *cluster.Daemon, image string) {
+	t.Helper()
+	want, err := os.ReadFile(image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	met := func() bool { return metric(t, victim.Addr("http"), "sextant_log_damages") > 0 }
+	conn := dial(t, c.URI(0, "v"))
+	if err := conn.Read(make([]byte, block.Size), 0); err != nil { // opens the group, which takes a quorum
+		t.Fatal(err)
+	}
+	await(t, time.Minute, "healthy", func() bool { return met() || mustStatus(t, c).Healthy })
+	others := slices.DeleteFunc(slices.Clone(c.Segments), func(d *cluster.Daemon) bool { return d == victim })
+	for _, d := range others {
+		d.Kill()
+	}
+	got, read := make([]byte, len(want)), make(chan error, 1)
+	go func() {
+		var err error
+		for off := 0; off < len(got) && err == nil; off += int(block.MiB) {
+			err = conn.Read(got[off:][:block.MiB], block.Offset(off))
+		}
+		read <- err
+	}()
+	await(t, time.Minute, "read from the damaged copy", met)
+	for _, d := range others {
+		if err := d.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := <-read; err != nil || !bytes.Equal(got, want) {
+		t.Fatalf("the client did not read what it wrote: %v", err)
 	}
 }
 
