@@ -46,8 +46,8 @@ CHECKED_PACKAGES := ./console/page ./logstore/chain ./logstore/ckpt ./logstore/f
 # Those whose tests take longest come first, so that two go on to the end. Metadata members elect a leader again and
 # again, and have to answer each other in time: their tests come when all others are over.
 RACE_PACKAGES  = $(shell $(GO) list ./volume ./s3sync/view ./logstore ./... | grep -v -e '/integration' -e '/internal/lint' -e '/raftnode$$' $(patsubst ./%,-e '/%$$',$(PURE_PACKAGES) $(CHECKED_PACKAGES)))
-# The packages under integration that have system tests, except those with a target of their own.
-PLAIN_PACKAGES = $(filter-out ./integration/vm% ./integration/torture,$(shell scripts/tagged -packages system ./integration))
+# The packages whose system tests run without the race detector, except those with a target of their own.
+PLAIN_PACKAGES = $(filter-out ./integration/vm% ./integration/torture,$(filter ./integration% ./internal/lint $(PURE_PACKAGES),$(shell scripts/tagged -packages system)))
 TEST_TIMEOUT  ?= 20m
 FUZZTIME      ?= 30s
 
