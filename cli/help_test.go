@@ -28,7 +28,7 @@ var contract = map[string][]string{
 	"node replace": {"metadata", "output", "to"}, "cluster pause": {"end", "for", "metadata", "output"}, "cluster rebalance": {"dry-run", "end", "metadata", "output", "within", "yes"},
 	"node activate": {"metadata", "output"}, "node remove": {"metadata", "output"},
 	"node maintenance": {"end", "for", "metadata", "output", "wait"}, "events": {"metadata", "output", "since"},
-	"pg list": {"metadata", "output"}, "pg show": {"metadata", "output", "digest"}, "pg replace": {"cancel", "metadata", "output", "segment", "to", "wait"},
+	"pg list": {"metadata", "output"}, "pg show": {"metadata", "output", "digest", "deep"}, "pg replace": {"cancel", "metadata", "output", "segment", "to", "wait"},
 	"attach": {"check", "client", "config", "foreground", "gateway", "mkfs", "mount", "output", "patience"}, "detach": {"force"},
 	"volume clone": {"cluster-lost", "from", "metadata", "output", "whole"},
 	"volume allow": {"metadata", "output"}, "volume disallow": {"metadata", "output"},

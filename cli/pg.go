@@ -106,6 +106,7 @@ func pgCommand() *cli.Command {
 		{Name: "list", Usage: "list the placed groups of a volume", ArgsUsage: "VOLUME", Flags: adminFlags(), Action: admin([]string{"VOLUME"}, listGroups)},
 		{Name: "show", Usage: "show one group", ArgsUsage: "VOLUME INDEX", Flags: adminFlags(
 			boolFlag("digest", "compare the data of all copies as of one LSN; exit status 1 if they are not known to be equal"),
+			boolFlag("deep", "with --digest: read and hash all data, instead of comparing checksums"),
 		), Action: adminFor([]string{"VOLUME", "INDEX"}, showGroup)},
 		{Name: "replace", Usage: "have a new segment take the place of another", ArgsUsage: "VOLUME INDEX", Flags: adminFlags(
 			stringFlag("segment", "", "the segment to be replaced: its id, or its node"),
@@ -147,6 +148,9 @@ func showGroup(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	volume, index, err := groupArgs(c)
 	if err != nil {
 		return err
+	}
+	if c.Bool("deep") && !c.Bool("digest") {
+		return usagef(c, "--deep changes how copies are compared: add --digest")
 	}
 	first, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()

@@ -27,6 +27,7 @@ const digestSayEvery = 2 * time.Second
 type digestJSON struct {
 	At     string     `json:"at"`
 	Equal  bool       `json:"equal"` // all copies answered, with the same data
+	Deep   bool       `json:"deep"`  // the data was hashed; otherwise checksums were compared
 	Copies []copyJSON `json:"copies"`
 }
 
@@ -54,7 +55,7 @@ func digestGroup(ctx context.Context, c *cli.Context, m *metadata.Client, volume
 	if err != nil {
 		return err
 	}
-	q := contact.Comparison{Clock: clock.Real(), Certs: m.Peers(), Cluster: info.Cluster, Volume: v.ID, PG: p.Index, Bytes: v.Geometry.PGBytes(p.Index)}
+	q := contact.Comparison{Clock: clock.Real(), Certs: m.Peers(), Cluster: info.Cluster, Volume: v.ID, PG: p.Index, Bytes: v.Geometry.PGBytes(p.Index), Deep: c.Bool("deep")}
 	for i, s := range p.Segments {
 		if p.Out(i) {
 			continue // it misses what is written (R29)
@@ -68,10 +69,11 @@ func digestGroup(ctx context.Context, c *cli.Context, m *metadata.Client, volume
 		if err != nil {
 			return err
 		}
-		if out = toDigestJSON(at, copies); out.Equal || !overtaken(copies) || ctx.Err() != nil {
-			break
+		if out = toDigestJSON(at, copies); out.Equal || q.Deep || !overtaken(copies) || ctx.Err() != nil {
+			break // a deep comparison retries each part by itself
 		}
 	}
+	out.Deep = q.Deep
 	if err := show(c, out, func(w *tabwriter.Writer) { digestTable(w, out) }); err != nil {
 		return err
 	}
@@ -154,7 +156,11 @@ func differ(a, b *contact.Copy) (n int) {
 }
 
 func digestTable(w *tabwriter.Writer, d digestJSON) {
-	row(w, "as of "+d.At)
+	if d.Deep {
+		row(w, "as of "+d.At+", by hashes of the data")
+	} else {
+		row(w, "as of "+d.At+", by checksums, which different versions of a block can share; --deep compares the data")
+	}
 	row(w, "SEGMENT", "NODE", "SCL", "READABLE FROM", "LEAVES", "DIFFER", "DIGEST")
 	for _, c := range d.Copies {
 		if c.Error != "" {

@@ -1,17 +1,20 @@
 package logstore
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/logstore/format"
 	"github.com/sextantdisk/sextant/logstore/index"
 )
 
-// LeafDigest stands for all data of a leaf: two copies of a group have the
-// same data there at an LSN if, and but for one chance in 2^64 only if, their
-// digests are equal (invariant I4). 0: there is no data. What reads as zeroes
-// does not count, whether it was written, trimmed or never there.
+// LeafDigest stands for all data of a leaf at an LSN (invariant I4). Copies whose digests
+// differ have different data. Equal digests prove equal data only if they come from
+// DeepDigest: Digest cannot tell versions with the same checksum apart (rule L8).
+// 0 means that there is no data. What reads as zeroes does not count, whether it was
+// written, trimmed or never there.
 type LeafDigest uint64
 
 // FNV-1a.
@@ -31,11 +34,60 @@ func (d LeafDigest) add(p []byte) LeafDigest {
 // LSN. It reads no data: it is made of numbers and checksums of blocks. Error
 // kinds: those of ReadAt but Corrupt.
 func (g *Segment) Digest(at block.LSN, first block.Index, n int) ([]LeafDigest, error) {
+	return digests(first, n, func(leaf block.Index) (LeafDigest, error) { return g.leafDigest(at, leaf) })
+}
+
+// DeepDigest is like Digest, but reads the data and hashes it with SHA-256. It holds the
+// floor meanwhile. Error kinds: those of Pin and ReadAt.
+func (g *Segment) DeepDigest(at block.LSN, first block.Index, n int) ([]LeafDigest, error) {
+	release, err := g.Pin(at)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	buf := slab.Get(int(block.MaxRecordBytes))
+	defer buf.Release()
+	r := ReadResult{Buf: buf.Bytes(), Gentle: true}
+	return digests(first, n, func(leaf block.Index) (LeafDigest, error) { return g.deepLeafDigest(at, leaf, &r) })
+}
+
+func (g *Segment) deepLeafDigest(at block.LSN, leaf block.Index, r *ReadResult) (LeafDigest, error) {
+	h, data := sha256.New(), false
+	var number [4]byte
+	for b := leaf; b < leaf+leafBlocks; {
+		if err := g.ReadAt(at, b, block.MaxRecordBlocks, r); err != nil {
+			return 0, err
+		}
+		i := 0
+		for _, run := range r.Runs {
+			for k := block.Index(0); run.Kind == RunData && k < block.Index(run.Count); k++ {
+				binary.LittleEndian.PutUint32(number[:], uint32(b+k))
+				h.Write(number[:])
+				h.Write(r.block(i))
+				if len(r.Seals) > 0 && !r.Seals[i].IsZero() {
+					h.Write(r.Seals[i][:])
+				}
+				i, data = i+1, true
+			}
+			b += block.Index(run.Count)
+		}
+	}
+	if !data {
+		return 0, nil
+	}
+	return LeafDigest(binary.LittleEndian.Uint64(h.Sum(nil))), nil
+}
+
+// digests calls digest for n leaves from that of block first on, or up to the end of the group.
+func digests(first block.Index, n int, digest func(leaf block.Index) (LeafDigest, error)) ([]LeafDigest, error) {
+	if uint64(first) >= format.MaxBlocks {
+		return nil, block.Errorf(block.Invalid, "block %d does not lie in a protection group", first)
+	}
 	first -= first % leafBlocks
 	n = min(n, int((format.MaxBlocks-uint64(first))/leafBlocks))
 	out := make([]LeafDigest, 0, n)
 	for range n {
-		d, err := g.leafDigest(at, first)
+		d, err := digest(first)
 		if err != nil {
 			return nil, err
 		}

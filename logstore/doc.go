@@ -37,6 +37,7 @@
 //	                             the chain
 //	hydrate, leaves, digest    leaves: taken over from peers, given to them, compared
 //	damage, rot, mend, scrub   what is damaged; its blocks; mending them; reading all
+//	version                    which version of a block a place holds (rule L8)
 //	lost, stall, judge         files that are gone; slow flushes; what an error means
 //	ledger, spans, space       what of each file is live; which files speak of which
 //	                             segment; how full the disk is

@@ -4,38 +4,131 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/slab"
+	"github.com/sextantdisk/sextant/logstore/chain"
 	"github.com/sextantdisk/sextant/logstore/format"
 	"github.com/sextantdisk/sextant/logstore/index"
 )
 
-// Mend writes a block again whose bytes here are damaged; payload comes from
-// another copy and must have the checksum that this one's index holds (rule
-// S2). seal is the one that came with it, zero if the block is not encrypted; a
-// block is mended, too, whose seal here is lost, or another one. It is written as a
-// RELOC that names where the damaged bytes lie, and the index changes only if it
-// still points there. Error kinds: Mismatch (it has another checksum, or a seal
-// though the block here has none, or none though it has), NotFound (the block holds no data as of the SCL, or
-// is not damaged), Invalid, and those of Wait.
-func (g *Segment) Mend(b block.Index, payload []byte, seal block.Seal) error {
-	if len(payload) != block.Size || uint64(b) >= format.MaxBlocks {
-		return block.Errorf(block.Invalid, "block %d cannot be mended with %d bytes", b, len(payload))
+// A Repair replaces one version of a block, whose bytes here are damaged, with another
+// copy's (rules S2, L8).
+type Repair struct {
+	seg   *Segment
+	block block.Index
+	v     version
+	span  chain.Span
+}
+
+// BeginRepair prepares to repair the newest version of block b. It has no effect and holds
+// no resources. Error kinds: NotFound (the block holds no data), Invalid, Unavailable.
+func (g *Segment) BeginRepair(b block.Index) (*Repair, error) {
+	if uint64(b) >= format.MaxBlocks {
+		return nil, block.Errorf(block.Invalid, "block %d does not lie in a protection group", b)
 	}
-	f := decay{g}.newest(b)
-	if !f.At.HasData() {
-		return block.Errorf(block.NotFound, "block %d of segment %v holds no data", b, g.id)
+	rd := reading{g}
+	g.mu.RLock()
+	c := &g.mu.index.Chain
+	v, floor := rd.versionLocked(c.SCL(), b), c.Floor()
+	g.mu.RUnlock()
+	if !v.At.HasData() {
+		return nil, block.Errorf(block.NotFound, "block %d of segment %v holds no data", b, g.id)
+	}
+	v, err := rd.label(v)
+	if err != nil {
+		return nil, err
+	}
+	r := &Repair{seg: g, block: b, v: v, span: chain.RecordSpan(v.lsn)}
+	if v.settled {
+		r.span = chain.SettledSpan(v.lsn, floor)
+	}
+	return r, nil
+}
+
+// Span identifies the version to a peer, for its ReadVersion.
+func (r *Repair) Span() chain.Span { return r.span }
+
+// Finish writes the block again. payload must be the version that Span identifies; seal is
+// the one that came with it, zero if the block is not encrypted. A block whose seal is lost
+// or differs is repaired, too. The block is written as a RELOC that names where the damaged
+// bytes lie, and the index changes only if it still points there. Error kinds: Mismatch
+// (payload has another checksum, or only one of the two is encrypted), NotFound (the block
+// has changed since BeginRepair, or is not damaged), Invalid, and those of Wait.
+func (r *Repair) Finish(payload []byte, seal block.Seal) error {
+	g, b, f := r.seg, r.block, r.v.Found
+	if len(payload) != block.Size {
+		return block.Errorf(block.Invalid, "block %d cannot be repaired with %d bytes", b, len(payload))
+	}
+	if (decay{g}).newest(b) != f {
+		return block.Errorf(block.NotFound, "block %d of segment %v has changed since its repair began", b, g.id)
 	}
 	if encrypted := f.At.Flags == format.LocEncrypted; encrypted == seal.IsZero() {
-		return block.Errorf(block.Mismatch, "block %d of segment %v is encrypted: %v; the one to mend it with: %v", b, g.id, encrypted, !encrypted)
+		return block.Errorf(block.Mismatch, "block %d of segment %v is encrypted: %v; its replacement: %v", b, g.id, encrypted, !encrypted)
 	}
 	if sum := block.Checksum(payload); sum != f.Sum && !mutant.On(mutant.MendBlindly) {
-		return block.Errorf(block.Mismatch, "block %d of segment %v has checksum %08x, the one to mend it with %08x", b, g.id, uint32(f.Sum), uint32(sum))
+		return block.Errorf(block.Mismatch, "block %d of segment %v has checksum %08x, its replacement %08x", b, g.id, uint32(f.Sum), uint32(sum))
 	}
 	if (decay{g}).sound(f, seal) {
 		return block.Errorf(block.NotFound, "block %d of segment %v is not damaged", b, g.id)
 	}
-	d := format.Descriptor{Seg: g.idx, Type: format.TypeReloc, Block: uint32(b), Count: 1, Source: f.At, Encrypted: !seal.IsZero()}
-	d.LSN, d.Prev = decay{g}.origin(b, f.At)
+	d := format.Descriptor{
+		Seg: g.idx, Type: format.TypeReloc, LSN: r.v.lsn, Prev: r.v.prev,
+		Block: uint32(b), Count: 1, Source: f.At, Encrypted: !seal.IsZero(),
+	}
 	return g.store.own(g, &ownRecord{d: d, sums: []block.Sum{f.Sum}, seals: []block.Seal{seal}, payload: payload})
+}
+
+// RepairAt repairs block b with what another copy returned for a read at the committed
+// LSN at. Error kinds: NotFound (the newest version here is not known to be the one that
+// was current at that LSN), and those of BeginRepair and Finish.
+func (g *Segment) RepairAt(at block.LSN, b block.Index, payload []byte, seal block.Seal) error {
+	rd := reading{g}
+	g.mu.RLock()
+	m, err := rd.matchLocked(b, chain.CommittedSpan(at))
+	var v version
+	if err == nil {
+		v = rd.versionLocked(m.At, b)
+	}
+	g.mu.RUnlock()
+	if err != nil {
+		return err
+	}
+	r, err := g.BeginRepair(b)
+	if err != nil {
+		return err
+	}
+	if r.v.Found != v.Found || !m.Accepts(r.v.lsn) {
+		return block.Errorf(block.NotFound, "segment %v has block %d as of %v, not as of %v", g.id, b, r.v.lsn, at)
+	}
+	return r.Finish(payload, seal)
+}
+
+// Mend repairs the newest version of block b with payload. Error kinds: those of
+// BeginRepair and Finish.
+//
+// Deprecated: Mend cannot tell another version with the same checksum from the damaged
+// one. Use BeginRepair or RepairAt.
+func (g *Segment) Mend(b block.Index, payload []byte, seal block.Seal) error {
+	r, err := g.BeginRepair(b)
+	if err != nil {
+		return err
+	}
+	return r.Finish(payload, seal)
+}
+
+// Verify reads the newest version of block b. If it is damaged, Bad lists it afterwards.
+// Error kinds: Corrupt, NotFound (dropped), Invalid, Unavailable, Closed.
+func (g *Segment) Verify(b block.Index) error {
+	buf := slab.Get(block.Size)
+	defer buf.Release()
+	dst := ReadResult{Buf: buf.Bytes()}
+	dst.reset(g, b)
+	rd, files := reading{g}, g.store.files.Load()
+	g.mu.RLock()
+	err := rd.reachableLocked(b, 1)
+	if err == nil {
+		err = rd.resolveLocked(files, g.mu.index.Chain.SCL(), b, 1, &dst)
+	}
+	g.mu.RUnlock()
+	return dst.complete(err)
 }
 
 // sound tells whether what lies at a location on the disk has its checksum, and that
@@ -62,55 +155,4 @@ func (rt decay) newest(b block.Index) index.Found {
 	rt.seg.mu.RLock()
 	defer rt.seg.mu.RUnlock()
 	return rt.seg.mu.index.Newest(b)
-}
-
-// origin is the record that wrote block b, which lies at l; a RELOC keeps its
-// LSNs. If they cannot be found out any more, both are the floor: as of that,
-// the block has these bytes.
-func (rt decay) origin(b block.Index, l format.Location) (lsn, prev block.LSN) {
-	rt.seg.mu.RLock()
-	x := &rt.seg.mu.index
-	floor, hot := x.Chain.Floor(), x.Recent.LiesAt(b, l.Packed())
-	if hot != nil {
-		e, _ := x.Chain.Get(hot.LSN)
-		lsn, prev = hot.LSN, e.Prev
-	}
-	rt.seg.mu.RUnlock()
-	if hot != nil {
-		return lsn, prev
-	}
-	if lsn, prev, ok := rt.writer(l); ok {
-		return lsn, prev
-	}
-	return floor, floor
-}
-
-// writer reads in the log which record wrote what lies at l.
-func (rt decay) writer(l format.Location) (lsn, prev block.LSN, ok bool) {
-	file := rt.seg.store.files.Load().find(l.File)
-	if file == nil || !file.pin() {
-		return 0, 0, false
-	}
-	defer func() { _ = file.unpin() }() // the last one closes a file that was only read
-	rd := newFrameReader(file, file.source(bigWindow*format.PageSize, true), format.PageNo(file.end.Load()))
-	defer rd.close()
-	for at := format.PageNo(format.HeaderCopies); at < rd.size; {
-		st, err := rd.decode(at)
-		if err != nil {
-			return 0, 0, false
-		}
-		if st != format.FrameGood {
-			next := file.gapAt(at)
-			if next == at {
-				return 0, 0, false
-			}
-			at = next
-			continue
-		}
-		if r, ok := rd.frame.Holder(format.PageNo(l.Page)); ok {
-			return r.Desc.LSN, r.Desc.Prev, r.Desc.Seg == rt.seg.idx
-		}
-		at = rd.frame.End()
-	}
-	return 0, 0, false
 }

@@ -66,6 +66,11 @@ func (rd reading) planLocked(files *fileTable, at block.LSN, first block.Index, 
 	if err != nil {
 		return err
 	}
+	return rd.resolveLocked(files, at, first, n, dst)
+}
+
+// resolveLocked plans a read of whatever the index holds as of at.
+func (rd reading) resolveLocked(files *fileTable, at block.LSN, first block.Index, n block.Count, dst *ReadResult) (err error) {
 	rd.seg.mu.index.Resolve(at, first, n, func(b block.Index, f index.Found) bool {
 		kind := f.At.Kind()
 		addRun(&dst.Runs, kind, 1)

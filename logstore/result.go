@@ -32,8 +32,10 @@ type ReadResult struct {
 	Gentle bool
 	// Held: what the index holds as of the LSN is read though the segment may lack
 	// what was written up to then, may have settled more, or be half-way in a
-	// hydration. It is for who can tell by its sum whether a block is the one that
-	// it wants: what an LSN wrote is the same everywhere (rule S2).
+	// hydration.
+	//
+	// Deprecated: the result may be any version of a block, and its checksum does not
+	// say which. Use Segment.ReadVersion.
 	Held bool
 	// Runs cover the range that was read, in order.
 	Runs []Run

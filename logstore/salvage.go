@@ -97,7 +97,7 @@ func (sv surveyor) salvage(v *survey, f *logFile, lost []ckpt.Gap) {
 }
 
 // rescue appends moves of the blocks of g that lie in the lost parts of f. Which
-// record a settled one is of is not known: as of the floor it has these bytes.
+// record a settled one is of is not known: it gets the highest LSN that it can have (L8).
 // Encrypted blocks have lost their seals there: they are damaged, and peers mend them.
 func (rt decay) rescue(moves []move, f *logFile, lost []ckpt.Gap) []move {
 	bad := make(map[block.Index]format.Location)
@@ -127,8 +127,8 @@ func (rt decay) rescue(moves []move, f *logFile, lost []ckpt.Gap) []move {
 			d: format.Descriptor{Seg: rt.seg.idx, Type: format.TypeReloc, LSN: lsn, Prev: prev, Block: uint32(b), Count: 1, Source: l},
 		})
 	}
-	floor := x.Chain.Floor()
-	x.Settled.Each(func(b block.Index, p places.Place, sum block.Sum) { add(b, format.Unpacked(p), sum, floor, floor) })
+	newest := x.Hydration.Newest(x.Chain.Floor())
+	x.Settled.Each(func(b block.Index, p places.Place, sum block.Sum) { add(b, format.Unpacked(p), sum, newest, newest) })
 	record := func(e index.Entry) {
 		for i := range e.Value.Data() {
 			l, sum := e.Value.At(i)

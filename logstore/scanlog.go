@@ -1,11 +1,13 @@
 package logstore
 
 import (
+	"errors"
 	"slices"
 	"sync"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
+	"github.com/sextantdisk/sextant/logstore/chain"
 	"github.com/sextantdisk/sextant/logstore/ckpt"
 	"github.com/sextantdisk/sextant/logstore/format"
 )
@@ -244,7 +246,11 @@ func (sc recordScan) fetchRecord(r *recordRef, p []byte) error {
 		if got == r.sums[i] {
 			continue
 		}
-		if now, file := sc.movedFrom(r, i); file != nil {
+		now, file, err := sc.movedFrom(r, i)
+		if err != nil {
+			return err
+		}
+		if file != nil {
 			if err := readPinned(file, b, format.PageNo(now.Page)); err != nil {
 				return err
 			}
@@ -262,7 +268,10 @@ func (sc recordScan) fetchRecord(r *recordRef, p []byte) error {
 // mended may have got another (rule E6). An error is one that passes.
 func (sc recordScan) reseal(r *recordRef, rec *Record) error {
 	for i := range r.seals {
-		now, file := sc.movedFrom(r, i)
+		now, file, err := sc.movedFrom(r, i)
+		if err != nil {
+			return err
+		}
 		if file == nil || !file.pin() {
 			continue
 		}
@@ -280,21 +289,28 @@ func (sc recordScan) reseal(r *recordRef, rec *Record) error {
 	return nil
 }
 
-// movedFrom is where block i of a record lies by now, if it lies elsewhere
-// than r says. Of a settled record it is known by its checksum only.
-func (sc recordScan) movedFrom(r *recordRef, i int) (l format.Location, f *logFile) {
-	b := block.Index(r.d.Block) + block.Index(i)
+// movedFrom returns where block i of a record lies now, if that is not where r says;
+// otherwise the file is nil. A later version of the block does not count, whatever its
+// checksum (rule L8). An error is a transient one.
+func (sc recordScan) movedFrom(r *recordRef, i int) (format.Location, *logFile, error) {
+	rd, b := reading(sc), block.Index(r.d.Block)+block.Index(i)
 	sc.seg.mu.RLock()
-	defer sc.seg.mu.RUnlock()
-	if e, ok := sc.seg.mu.index.Chain.Get(r.d.LSN); ok {
-		l = e.Value.Place(i)
-	} else if p, sum := sc.seg.mu.index.Settled.Get(b); p.Kind().HasData() && sum == r.sums[i] {
-		l = format.Unpacked(p)
+	m, err := rd.matchLocked(b, chain.CommittedSpan(r.d.LSN))
+	v := rd.versionLocked(r.d.LSN, b)
+	sc.seg.mu.RUnlock()
+	if v.Sum != r.sums[i] || v.At == r.d.At(r.file.header.Seq, r.payload).Plus(i) {
+		return v.At, nil, nil
 	}
-	if !l.HasData() || l == r.d.At(r.file.header.Seq, r.payload).Plus(i) {
-		return l, nil
+	if err == nil {
+		err = rd.confirm(m, b, v)
 	}
-	return l, sc.seg.store.files.Load().find(l.File)
+	switch {
+	case errors.Is(err, block.NotFound):
+		return v.At, nil, nil
+	case err != nil:
+		return v.At, nil, err
+	}
+	return v.At, sc.seg.store.files.Load().find(v.At.File), nil
 }
 
 func readPinned(f *logFile, p []byte, at format.PageNo) error {

@@ -138,15 +138,15 @@ func (f *logFile) seals(page format.PageNo, dst []block.Seal) (ok bool, err erro
 			return true, nil
 		}
 	}
-	return f.searchSeals(page, dst)
+	return f.searchHeader(page, func(fr *format.Frame) bool { return fr.SealsOf(page, dst) })
 }
 
 // searchBack is how many pages are read at once to find a header.
 const searchBack = 64
 
-// searchSeals looks for the header before a page, past the page cache: memory may have
-// given a damaged one. The first one that is whole decides.
-func (f *logFile) searchSeals(page format.PageNo, dst []block.Seal) (ok bool, err error) {
+// searchHeader looks for the header before a page, past the page cache: memory may have
+// given a damaged one. It returns what use returns for the first one that is whole.
+func (f *logFile) searchHeader(page format.PageNo, use func(*format.Frame) bool) (ok bool, err error) {
 	rd := newFrameReader(f, f.pastCache(true), format.PageNo(f.end.Load()))
 	defer rd.close()
 	id := f.id(0)
@@ -172,7 +172,7 @@ func (f *logFile) searchSeals(page format.PageNo, dst []block.Seal) (ok bool, er
 		}
 		if st == format.FrameGood {
 			f.heads.take(&rd.frame.BatchHeader)
-			return rd.frame.SealsOf(page, dst), nil
+			return use(&rd.frame), nil
 		}
 	}
 	return false, nil

@@ -118,7 +118,11 @@ func (c *conn) handleDigest(h wire.Header, meta []byte) error {
 	if host == nil {
 		return nil
 	}
-	digests, err := host.log.Digest(m.At, m.Block, m.Leaves)
+	digest := host.log.Digest
+	if m.Deep {
+		digest = host.log.DeepDigest
+	}
+	digests, err := digest(m.At, m.Block, m.Leaves)
 	if err != nil {
 		c.refuse(h.Tag, err)
 		return nil

@@ -13,7 +13,7 @@ import (
 //
 // Not taken: leaving that to gateways, for a closed volume has none; copying the whole leaf, which proves
 // no more; cleaning the file, which needs the damaged block; asking a peer for any version with the
-// block's checksum, for the peer may be on another branch.
+// block's checksum, for different versions can have the same one (L8).
 
 // healBatch bounds the blocks of a segment that are mended in one round.
 const healBatch = 64
@@ -85,17 +85,26 @@ func (c *scrubber) healFrom(h *hosted, from contact.Peer, bad []logstore.BadBloc
 	p.Quote(&stands[0])
 	left := bad[:0:0]
 	for i, b := range bad {
-		payload, seal, err := p.Block(b.At, b.Block)
-		switch kind := block.KindOf(err); {
-		case err == nil && block.Checksum(payload) == b.Sum:
-		case err == nil || kind == block.NotFound || kind == block.Corrupt: // it may have the next one
-			left = append(left, b)
+		repair, err := h.log.BeginRepair(b.Block)
+		if block.KindOf(err) == block.NotFound { // trimmed meanwhile
 			continue
-		default:
+		}
+		if err != nil {
 			return append(left, bad[i:]...), err
 		}
-		switch err := h.log.Mend(b.Block, payload, seal); block.KindOf(err) {
-		case block.NotFound, block.Mismatch: // written again, or given back, meanwhile
+		span := repair.Span()
+		payload, seal, err := p.Version(b.Block, span.Since, span.At)
+		if kind := block.KindOf(err); kind == block.NotFound || kind == block.Corrupt { // it may have the next one
+			left = append(left, b)
+			continue
+		}
+		if err != nil {
+			return append(left, bad[i:]...), err
+		}
+		switch err := repair.Finish(payload, seal); block.KindOf(err) {
+		case block.NotFound: // overwritten or repaired meanwhile
+		case block.Mismatch:
+			left = append(left, b)
 		case block.Unknown:
 			s.counters.Mended.Add(1)
 			s.log.Info("damaged block mended by a peer", "segment", h.log.ID(), "block", b.Block, "peer", from.Node)

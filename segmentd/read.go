@@ -3,6 +3,7 @@ package segmentd
 import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/logstore"
+	"github.com/sextantdisk/sextant/logstore/chain"
 	"github.com/sextantdisk/sextant/segmentd/segment"
 	"github.com/sextantdisk/sextant/wire"
 )
@@ -37,8 +38,12 @@ func (c *conn) handleRead(h wire.Header, meta []byte) error {
 		return err
 	}
 	o := newReadOp(c, h.Tag, host, m.Count)
-	o.res.Held, o.bare = m.Mending, m.Bare
+	o.bare = m.Bare
 	c.s.counters.Reads.Add(1)
+	if m.Mending {
+		o.answer(readVersion(host.log, &m, &o.res))
+		return nil
+	}
 	if m.Home {
 		host.log.KeepWarm()
 	}
@@ -58,6 +63,14 @@ func (c *conn) handleRead(h wire.Header, meta []byte) error {
 		}()
 	}
 	return nil
+}
+
+// readVersion reads the version of a block that a peer needs for a repair (L8).
+func readVersion(log *logstore.Segment, m *wire.Read, dst *logstore.ReadResult) error {
+	if m.Count != 1 {
+		return block.Errorf(block.Invalid, "a repair reads one block at a time, not %d", m.Count)
+	}
+	return log.ReadVersion(m.Block, chain.Span{Since: m.Since, At: m.At}, dst)
 }
 
 // handleMap says what is allocated, without reading it.

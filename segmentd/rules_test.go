@@ -453,7 +453,7 @@ func TestB3RottenBlockIsRefusedThenMended(t *testing.T) {
 		t.Errorf("report %+v", r)
 	}
 	mend := func(payload []byte, sum block.Sum) []byte {
-		m := wire.Mend{Identity: ident(1), Block: 5, Count: 2, Sums: []block.Sum{sum, block.Checksum(payload[block.Size:])}}
+		m := wire.Mend{Identity: ident(1), At: lsn(1, 2), Block: 5, Count: 2, Sums: []block.Sum{sum, block.Checksum(payload[block.Size:])}}
 		return append(m.Append(nil, 6), payload...)
 	}
 	c.send(mend(data('a', 2), 123)) // damaged on the way

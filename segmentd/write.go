@@ -157,7 +157,8 @@ func (c *conn) admitPlain(r *round, host *hosted, tag wire.Tag, id *wire.Identit
 	r.owe(pendingAck{host, tag, id.Epoch, p})
 }
 
-// handleMend writes a block again that was damaged here (S2).
+// handleMend writes a block again that was damaged here (S2). A MEND without a read-point
+// does not say which version it carries (L8), so it only prompts a check of the blocks.
 func (c *conn) handleMend(h wire.Header, meta []byte) error {
 	f := c.round.newFrame(h.PayloadLen)
 	var m wire.Mend
@@ -177,11 +178,15 @@ func (c *conn) handleMend(h wire.Header, meta []byte) error {
 		return nil
 	}
 	for i := range m.Count {
+		if m.At == 0 {
+			_ = host.log.Verify(m.Block + block.Index(i)) // damage wakes the scrubber, which asks the peers
+			continue
+		}
 		var seal block.Seal
 		if len(m.Seals) > 0 {
 			seal = m.Seals[i]
 		}
-		err := host.log.Mend(m.Block+block.Index(i), payload[int(i)*block.Size:(int(i)+1)*block.Size], seal)
+		err := host.log.RepairAt(m.At, m.Block+block.Index(i), payload[int(i)*block.Size:(int(i)+1)*block.Size], seal)
 		// Written again meanwhile, or given back: nothing is left to mend.
 		if err != nil && !errors.Is(err, block.Mismatch) && !errors.Is(err, block.NotFound) {
 			c.refuse(h.Tag, err)

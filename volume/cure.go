@@ -50,13 +50,17 @@ func (c *cure) give(b *outbox) {
 	}
 }
 
-// giveTo sends it to one, each run of blocks by itself.
+// giveTo sends it to one, each run of blocks by itself. A daemon that cannot check which version it is
+// given (L8) gets nothing: it repairs the block from its peers.
 func (c *cure) giveTo(b *outbox, m quorum.Member) {
 	l, first, at := c.o.roster.links[m], c.o.block, 0
+	if wire.Level(l.level.Load()) < wire.VersionsLevel {
+		return
+	}
 	for _, r := range c.runs {
 		if r.Kind == wire.RunData {
 			n := int(r.Count)
-			me := &mendOp{g: c.o.g, segment: c.o.roster.members[m].ID, block: first, sums: c.sums[at:][:n], good: c.data.Bytes()[at*block.Size:][:n*block.Size], buf: c.data}
+			me := &mendOp{g: c.o.g, segment: c.o.roster.members[m].ID, at: c.o.at, block: first, sums: c.sums[at:][:n], good: c.data.Bytes()[at*block.Size:][:n*block.Size], buf: c.data}
 			if len(c.seals) > 0 {
 				me.seals = c.seals[at:][:n]
 			}
@@ -74,6 +78,7 @@ func (c *cure) giveTo(b *outbox, m quorum.Member) {
 type mendOp struct {
 	g       *group
 	segment block.SegmentID
+	at      block.LSN // the read-point
 	block   block.Index
 	sums    []block.Sum
 	seals   []block.Seal
@@ -82,7 +87,7 @@ type mendOp struct {
 }
 
 func (o *mendOp) encode(tag wire.Tag) []boxcar.Piece {
-	m := wire.Mend{Identity: o.g.identity(o.segment), Block: o.block, Count: block.Count(len(o.sums)), Sums: o.sums, Seals: o.seals}
+	m := wire.Mend{Identity: o.g.identity(o.segment), Block: o.block, Count: block.Count(len(o.sums)), Sums: o.sums, Seals: o.seals, At: o.at}
 	return []boxcar.Piece{{Head: m.Append(nil, tag)}, {Body: o.good, Owner: o.buf.Retain()}}
 }
 

@@ -26,8 +26,11 @@ type Level uint32
 const (
 	// SealsLevel knows encrypted blocks: whoever is below it gets none.
 	SealsLevel Level = 1
+	// VersionsLevel identifies versions of a block by LSN (rule L8). It adds Read.Since, Mend.At and
+	// Digest.Deep; a daemon below it ends the connection at each of them.
+	VersionsLevel Level = 2
 	// NewestLevel is that of this build.
-	NewestLevel = SealsLevel
+	NewestLevel = VersionsLevel
 )
 
 // HelloTag is the tag of a HELLO.

@@ -20,8 +20,9 @@ const MaxReadBlocks = block.Count(MaxPayload / block.Size)
 //	64  8  at       the read-point
 //	72  4  block
 //	76  4  blocks
-//	80  1  flags: 1: home, 2: mending, 4: bare
+//	80  1  flags: 1: home, 2: mending, 4: bare, 8: since
 //	81  3  (zero)
+//	84  8  since    only with its flag
 type Read struct {
 	Identity
 	At    block.LSN
@@ -30,19 +31,23 @@ type Read struct {
 	// Home: the reader comes back to this copy as long as it is fast, rather
 	// than to another; so it is worth having at hand what will be read.
 	Home bool
-	// Mending: the reader has the sum of the version that it wants, and takes
-	// no other. So what the segment has as of At is welcome though it is not
-	// whole as of then. A daemon that does not know this ends the connection.
+	// Mending: the reader repairs a block, and wants the version that was current at At.
+	// The segment answers only if it can prove that it has that version (rule L8), even
+	// if it lags. A daemon below VersionsLevel answers with any version.
 	Mending bool
 	// Bare: the answer is to have no payload, so it is RUNS, sealed if there is encrypted data. A daemon below
 	// SealsLevel ends the connection.
 	Bare bool
+	// Since, if not zero, says of a Mending read that the version was current from Since
+	// up to At, and that both are committed. It needs VersionsLevel.
+	Since block.LSN
 }
 
 const (
 	readHome = 1 << iota
 	readMending
 	readBare
+	readSince
 )
 
 // Append adds the message as a frame to b. typ is TypeRead or TypeMap.
@@ -63,7 +68,11 @@ func (m *Read) Append(b []byte, typ Type, tag Tag) []byte {
 	if m.Bare {
 		flags |= readBare
 	}
-	return finish(binary.LittleEndian.AppendUint32(b, flags), start, 0)
+	if m.Since == 0 {
+		return finish(binary.LittleEndian.AppendUint32(b, flags), start, 0)
+	}
+	b = binary.LittleEndian.AppendUint32(b, flags|readSince)
+	return finish(binary.LittleEndian.AppendUint64(b, uint64(m.Since)), start, 0)
 }
 
 // Decode reads the meta part of a READ or MAP frame. Error kind: Invalid.
@@ -75,10 +84,15 @@ func (m *Read) Decode(meta []byte, typ Type) error {
 	m.Count = block.Count(d.u32())
 	flags := d.u32()
 	m.Home, m.Mending, m.Bare = flags&readHome != 0, flags&readMending != 0, flags&readBare != 0
+	if m.Since = 0; flags&readSince != 0 {
+		m.Since = block.LSN(d.u64())
+	}
 	switch {
 	case d.err != nil:
-	case flags&^(readHome|readMending|readBare) != 0:
+	case flags&^(readHome|readMending|readBare|readSince) != 0:
 		d.fail("flags %#x are not known", flags)
+	case flags&readSince != 0 && (!m.Mending || m.Since == 0 || m.Since > m.At):
+		d.fail("LSNs %v to %v identify no version to repair", m.Since, m.At)
 	case m.Count == 0 || uint64(m.Block)+uint64(m.Count) > 1<<32:
 		d.fail("blocks %d+%d are out of range", m.Block, m.Count)
 	case typ == TypeRead && m.Count > MaxReadBlocks:

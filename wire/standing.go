@@ -133,6 +133,9 @@ func (m *Standings) Decode(meta []byte) error {
 // MaxDigests bounds the leaves of one DIGEST.
 const MaxDigests = 4096
 
+// MaxDeepDigests bounds the leaves of a DIGEST that reads their data: 64 MiB.
+const MaxDeepDigests = 32
+
 // LeafDigest stands for the data of a leaf: see logstore.LeafDigest.
 type LeafDigest uint64
 
@@ -144,11 +147,14 @@ type LeafDigest uint64
 //	64  8  at
 //	72  4  block    the first leaf's first
 //	76  4  leaves   1 to MaxDigests
+//	80  4  deep     1; left out otherwise
 type Digest struct {
 	Identity
 	At     block.LSN
 	Block  block.Index
 	Leaves int
+	// Deep asks for hashes of the data instead of its checksums. It needs VersionsLevel.
+	Deep bool
 }
 
 // Append adds the message as a frame to b.
@@ -158,7 +164,11 @@ func (m *Digest) Append(b []byte, tag Tag) []byte {
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.At))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
-	return finish(binary.LittleEndian.AppendUint32(b, uint32(m.Leaves)), start, 0)
+	b = binary.LittleEndian.AppendUint32(b, uint32(m.Leaves))
+	if m.Deep {
+		b = binary.LittleEndian.AppendUint32(b, 1)
+	}
+	return finish(b, start, 0)
 }
 
 // Decode reads the meta part of a frame. Error kind: Invalid.
@@ -167,9 +177,15 @@ func (m *Digest) Decode(meta []byte) error {
 	m.Identity.decode(&d)
 	m.At = block.LSN(d.u64())
 	m.Block = d.leaf()
-	n := d.u32()
-	if n == 0 || n > MaxDigests {
-		d.fail("digests of %d leaves, 1 to %d are allowed", n, MaxDigests)
+	n, limit := d.u32(), uint32(MaxDigests)
+	if m.Deep = d.err == nil && len(d.b) > 0; m.Deep {
+		limit = MaxDeepDigests
+		if kind := d.u32(); kind != 1 {
+			d.fail("digests of kind %d are not known", kind)
+		}
+	}
+	if n == 0 || n > limit {
+		d.fail("digests of %d leaves, 1 to %d are allowed", n, limit)
 	}
 	m.Leaves = int(n)
 	return d.end()

@@ -103,19 +103,23 @@ func Room(n, meta, payload int, r *Record) bool {
 }
 
 // Mend brings a block whose copy at the segment is damaged (rules B3, S2).
-// The segment takes it only if the sum is the one that its index holds.
+// The segment takes it only if its damaged version was current at the read-point (L8).
 //
 //	 0 64  identity
 //	64  4  block
 //	68  4  blocks
 //	72     sums; the blocks follow as payload
 //	       sealed: a seal for each block
+//	    8  at       left out if it is zero
 type Mend struct {
 	Identity
 	Block block.Index
 	Count block.Count
 	Sums  []block.Sum
 	Seals []block.Seal // none if the volume is not encrypted
+	// At is the read-point at which the blocks were read. It needs VersionsLevel. Without
+	// it the segment only verifies its own blocks, and repairs them from its peers.
+	At block.LSN
 }
 
 // Append adds the frame's header and meta to b; Count blocks of payload are
@@ -129,7 +133,11 @@ func (m *Mend) Append(b []byte, tag Tag) []byte {
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Count))
-	return finish(appendSeals(appendSums(b, m.Sums), m.Seals), start, int(m.Count)*block.Size)
+	b = appendSeals(appendSums(b, m.Sums), m.Seals)
+	if m.At != 0 {
+		b = binary.LittleEndian.AppendUint64(b, uint64(m.At))
+	}
+	return finish(b, start, int(m.Count)*block.Size)
 }
 
 // Decode reads the meta part of a frame with payloadLen bytes of payload.
@@ -147,6 +155,11 @@ func (m *Mend) Decode(meta []byte, typ Type, payloadLen int) error {
 		m.Sums, m.Seals = d.sums(m.Sums[:0], int(m.Count)), m.Seals[:0]
 		if typ == TypeSealedMend {
 			m.Seals = d.seals(m.Seals, int(m.Count))
+		}
+	}
+	if m.At = 0; d.err == nil && len(d.b) > 0 {
+		if m.At = block.LSN(d.u64()); d.err == nil && m.At == 0 {
+			d.fail("the read-point is zero")
 		}
 	}
 	return d.end()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/logstore/chain"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume/quorum"
 	"github.com/sextantdisk/sextant/wire"
@@ -101,17 +102,59 @@ func (r *replica) owes() bool {
 func (n *node) mend(m *message) {
 	r := n.replica(m.id.Segment)
 	if !n.failed && r != nil && r.core != nil && r.core.AdmitJoined(&m.id) == nil {
-		r.rewrite(version{m.block, m.found})
+		v := version{m.block, r.version(m.block, r.chain.SCL())}
+		if found, ok := r.lookUp(m.block, chain.CommittedSpan(m.at)); ok && found == v.lsn {
+			r.repair(v, m.found)
+		}
 	}
 }
 
-// rewrite writes a block again that has rotten, if what is to be written is what
-// was there.
-func (r *replica) rewrite(v version) {
-	now := r.version(v.block, r.chain.SCL())
-	if now == v.lsn && r.rots(v.block, now) {
-		r.n.log.enqueue(op{r: r, own: &own{kind: ownMend, lsn: now, block: v.block}})
+// In these worlds all versions of a block have the same checksum, as those of an ext4
+// superblock do. Only LSNs tell them apart (L8).
+
+// label is the LSN from which a version is known to be current: that of its record, or, now
+// and then, the bound that the log store falls back on when a batch header is unreadable.
+func (r *replica) label(v version) block.LSN {
+	if r.n.w.oneIn(4) {
+		return r.writtenBy(v)
 	}
+	return v.lsn
+}
+
+// span identifies a damaged version to a peer.
+func (r *replica) span(v version) chain.Span {
+	if slices.Contains(r.hot[v.block], v.lsn) {
+		return chain.RecordSpan(v.lsn)
+	}
+	return chain.SettledSpan(r.label(v), r.chain.Floor())
+}
+
+// lookUp returns the version of a block that the segment takes for the one that s identifies.
+func (r *replica) lookUp(b int, s chain.Span) (found block.LSN, ok bool) {
+	m, ok := r.chain.Match(s)
+	if !ok {
+		return 0, false
+	}
+	found = r.version(b, m.At)
+	return found, found != 0 && m.Accepts(r.label(version{b, found}))
+}
+
+// repair replaces a damaged version with what another copy has offered for it.
+func (r *replica) repair(v version, offered block.LSN) {
+	switch {
+	case !r.live(v) || !r.rots(v.block, v.lsn):
+	case offered == v.lsn:
+		r.rewrite(v)
+	case v.lsn < offered && offered <= r.hydration.Newest(0) && !slices.Contains(r.hot[v.block], v.lsn):
+		// The hydration brings this version anyway, and nothing is read before it has.
+	default:
+		r.n.w.oracle.fail(r.group, "L8: node %d repairs version %v of block %d with version %v", r.n.no, v.lsn, v.block, offered)
+	}
+}
+
+// rewrite writes a version again that has rotten.
+func (r *replica) rewrite(v version) {
+	r.n.log.enqueue(op{r: r, own: &own{kind: ownMend, lsn: v.lsn, block: v.block}})
 }
 
 // heal takes the rot out that a durable record has written over.
@@ -172,29 +215,35 @@ func (r *replica) askToMend() {
 	m := r.core.Meta()
 	id := wire.Identity{Cluster: m.Cluster, Volume: m.Volume, Segment: s.ID, PG: m.PG, Epoch: r.core.Promised(), Member: m.Member}
 	for _, v := range r.bad {
+		span := r.span(v)
 		w.after(w.delay(w.faults.Delay, n.slow), func() {
 			p := w.nodes.of(s).replica(s.ID)
 			if p != nil && p.core != nil {
 				id.Member = max(id.Member, p.core.Meta().Member) // it is asked first
 			}
-			if p == nil || !w.near(n.zone, p.n.zone) || !p.holds(&id, v, r.writtenBy(v)) {
+			if p == nil || !w.near(n.zone, p.n.zone) {
+				return
+			}
+			offered, ok := p.offers(&id, v.block, span)
+			if !ok {
 				return
 			}
 			n.after(life, w.delay(w.faults.Delay, p.n.slow), func() {
 				if !r.dropped && !n.failed {
-					r.rewrite(v)
+					r.repair(v, offered)
 				}
 			})
 		})
 	}
 }
 
-// holds reports whether a peer is given a version of a block that it asks for, as of
-// an LSN: it knows it by its sum, so it does not matter whether what is here is
-// whole.
-func (r *replica) holds(id *wire.Identity, v version, at block.LSN) bool {
-	return r.core != nil && !r.n.down && !r.n.failed && r.core.AdmitRead(id) == nil &&
-		r.version(v.block, at) == v.lsn && !r.finds(v.block, v.lsn)
+// offers returns the version of a block that a peer gets when it asks for s.
+func (r *replica) offers(id *wire.Identity, b int, s chain.Span) (found block.LSN, ok bool) {
+	if r.core == nil || r.n.down || r.n.failed || r.core.AdmitRead(id) != nil {
+		return 0, false
+	}
+	found, ok = r.lookUp(b, s)
+	return found, ok && !r.finds(b, found)
 }
 
 // sendMend has a gateway bring a block that it has read to a member whose copy is
@@ -206,7 +255,7 @@ func (x *group) sendMend(m *message, r *reading) {
 		}
 		w := x.g.w
 		a := w.newMessage(msgMend)
-		a.group, a.id, a.block, a.found = x.index, x.identity(quorum.Member(i)), r.block, m.found
+		a.group, a.id, a.block, a.at, a.found = x.index, x.identity(quorum.Member(i)), r.block, r.at, m.found
 		x.g.conns[n.no].send(a)
 	}
 }

@@ -3,6 +3,7 @@ package upload
 import (
 	"bytes"
 	"errors"
+	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
@@ -149,17 +150,27 @@ func (s *session) isThere(info pack.Info) error {
 	return err
 }
 
-// isOurs compares what the store has under a pack's name with the pack.
+// compareStep is how much of a stored pack isOurs reads at a time.
+const compareStep = 8 * block.MiB
+
+// isOurs compares what the store has under a pack's name with the pack. It compares every
+// byte: the checksums in the trailer do not identify the data (L8).
 func (s *session) isOurs(info pack.Info, object []byte) error {
 	key := info.Name.Key(info.Cluster, info.Volume, pack.Log)
-	tail := object[max(0, len(object)-pack.TrailerBytes):]
-	var got []byte
-	err := s.again(s.a.ctx, "reading a pack back", func() (err error) {
-		got, err = s.store.Get(s.a.ctx, key, block.ByteCount(len(object)-len(tail)), block.ByteCount(len(tail)))
-		return err
-	})
-	if err == nil && !bytes.Equal(got, tail) {
-		err = block.Errorf(block.Mismatch, "%s has another object under the name of a pack of ours, %s: does another cluster use it?", s.store, key)
+	offset := block.ByteCount(0)
+	for want := range slices.Chunk(object, int(compareStep)) {
+		var got []byte
+		err := s.again(s.a.ctx, "reading a pack back", func() (err error) {
+			got, err = s.store.Get(s.a.ctx, key, offset, block.ByteCount(len(want)))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(got, want) {
+			return block.Errorf(block.Mismatch, "%s has another object under the name of a pack of ours, %s: does another cluster use it?", s.store, key)
+		}
+		offset += block.ByteCount(len(want))
 	}
-	return err
+	return nil
 }

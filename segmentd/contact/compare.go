@@ -3,6 +3,7 @@ package contact
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"hash/fnv"
 	"slices"
 	"sync"
@@ -50,6 +51,10 @@ type Comparison struct {
 	// Told, if not nil, is called when a copy has returned the digests of so many bytes
 	// more; by several goroutines.
 	Told func(more block.ByteCount)
+	// Deep has the copies read and hash their data. Otherwise they compare checksums, which
+	// different versions of a block may share (rule L8). Reading a group takes too long for
+	// one LSN, so each 64 MiB are compared at an LSN of their own; Run returns the last.
+	Deep bool
 }
 
 // Run asks all copies at once, and takes as long as the slowest. It changes nothing and
@@ -58,24 +63,85 @@ type Comparison struct {
 func (q *Comparison) Run(ctx context.Context) (at block.LSN, copies []Copy, err error) {
 	links, copies := q.ask(ctx)
 	defer hangUp(links)
+	leaves, step := int(q.Bytes.RoundUp(wire.LeafBytes)/wire.LeafBytes), digestsAsked
+	if q.Deep {
+		step = wire.MaxDeepDigests
+	}
+	if at, err = q.commonLSN(copies); err != nil {
+		return 0, copies, err
+	}
+	for first := 0; first < leaves; first += step {
+		m := wire.Digest{At: at, Block: block.Index(first) * block.Index(wire.LeafBlocks), Leaves: min(leaves-first, step), Deep: q.Deep}
+		if !q.Deep {
+			q.collect(links, copies, m, false)
+		} else if at, err = q.collectDeep(links, copies, m); err != nil {
+			return 0, copies, err
+		}
+	}
+	for i := range copies {
+		for c := &copies[i]; len(c.Leaves) > 0 && c.Leaves[len(c.Leaves)-1] == 0; {
+			c.Leaves = c.Leaves[:len(c.Leaves)-1]
+		}
+	}
+	return at, copies, nil
+}
+
+// commonLSN is the lowest SCL of the copies that can be compared. Error kind: Unavailable.
+func (q *Comparison) commonLSN(copies []Copy) (at block.LSN, err error) {
 	for i := range copies {
 		if c := &copies[i]; c.Err == nil && !c.Hydrating && (at == 0 || c.SCL < at) {
 			at = c.SCL
 		}
 	}
-	if at == 0 {
-		err := block.Errorf(block.Unavailable, "no copy of group %v has anything to compare", q.PG)
-		if i := slices.IndexFunc(copies, func(c Copy) bool { return c.Err != nil }); i >= 0 {
-			err = block.Wrap(block.Unavailable, copies[i].Err, "no copy of group %v has anything to compare", q.PG)
-		}
-		return 0, copies, err
+	if at != 0 {
+		return at, nil
 	}
+	if i := slices.IndexFunc(copies, func(c Copy) bool { return c.Err != nil }); i >= 0 {
+		return 0, block.Wrap(block.Unavailable, copies[i].Err, "no copy of group %v has anything to compare", q.PG)
+	}
+	return 0, block.Errorf(block.Unavailable, "no copy of group %v has anything to compare", q.PG)
+}
+
+// deepTries is how often a part of a deep comparison is tried that writes have overtaken.
+const deepTries = 50
+
+// collectDeep collects the digests of m at a fresh LSN, and returns that.
+func (q *Comparison) collectDeep(links []*Conn, copies []Copy, m wire.Digest) (at block.LSN, err error) {
+	for try := 1; ; try++ {
+		each(copies, func(i int, c *Copy) {
+			if c.Err == nil {
+				c.Err = c.stand(links[i])
+			}
+		})
+		if m.At, err = q.commonLSN(copies); err != nil || q.collect(links, copies, m, try < deepTries) {
+			return m.At, err
+		}
+	}
+}
+
+// collect adds the digests that m asks for to each copy that has not failed. If mayRetry is
+// set and a copy's floor has passed m.At, it adds nothing and returns false.
+func (q *Comparison) collect(links []*Conn, copies []Copy, m wire.Digest, mayRetry bool) bool {
+	digests, errs := make([][]wire.LeafDigest, len(copies)), make([]error, len(copies))
 	each(copies, func(i int, c *Copy) {
 		if c.Err == nil {
-			c.Err = c.digests(links[i], at, q)
+			digests[i], errs[i] = links[i].digests(m)
 		}
 	})
-	return at, copies, nil
+	retry := mayRetry && slices.ContainsFunc(errs, func(err error) bool { return errors.Is(err, block.Stale) })
+	for i := range copies {
+		switch c := &copies[i]; {
+		case c.Err != nil, retry && (errs[i] == nil || errors.Is(errs[i], block.Stale)):
+		case errs[i] != nil:
+			c.Err = errs[i]
+		default:
+			c.Leaves = append(c.Leaves, digests[i]...)
+			if q.Told != nil {
+				q.Told(block.ByteCount(m.Leaves) * wire.LeafBytes)
+			}
+		}
+	}
+	return !retry
 }
 
 // Stands asks all copies where they stand, without a look at their data: each has its
@@ -136,34 +202,25 @@ func (c *Copy) stand(l *Conn) error {
 // to be answered long before the peer counts as mute.
 const digestsAsked = 512
 
-// digests asks for the digests of all leaves that the group has.
-func (c *Copy) digests(l *Conn, at block.LSN, q *Comparison) error {
-	left := int(q.Bytes.RoundUp(wire.LeafBytes) / wire.LeafBytes)
-	for first := block.Index(0); left > 0; first += block.Index(digestsAsked) * block.Index(wire.LeafBlocks) {
-		n := min(left, digestsAsked)
-		m := wire.Digest{Identity: l.Ident, At: at, Block: first, Leaves: n}
-		if err := l.Send(m.Append(nil, 1)); err != nil {
-			return err
-		}
-		meta, err := l.answer(wire.TypeDigests)
-		if err != nil {
-			return err
-		}
-		var out wire.Digests
-		if err := out.Decode(meta); err != nil {
-			return err
-		}
-		if len(out.Digests) != n {
-			return block.Errorf(block.Invalid, "%d digests for %d leaves", len(out.Digests), n)
-		}
-		c.Leaves = append(c.Leaves, out.Digests...)
-		left -= n
-		if q.Told != nil {
-			q.Told(block.ByteCount(n) * wire.LeafBytes)
-		}
+// digests sends m for the segment on the other side, and returns the answer.
+func (p *Conn) digests(m wire.Digest) ([]wire.LeafDigest, error) {
+	if m.Deep && p.level < wire.VersionsLevel {
+		return nil, block.Errorf(block.Version, "the daemon runs an older release, which cannot hash its data: upgrade it")
 	}
-	for len(c.Leaves) > 0 && c.Leaves[len(c.Leaves)-1] == 0 {
-		c.Leaves = c.Leaves[:len(c.Leaves)-1]
+	m.Identity = p.Ident
+	if err := p.Send(m.Append(nil, 1)); err != nil {
+		return nil, err
 	}
-	return nil
+	meta, err := p.answer(wire.TypeDigests)
+	if err != nil {
+		return nil, err
+	}
+	var out wire.Digests
+	if err := out.Decode(meta); err != nil {
+		return nil, err
+	}
+	if len(out.Digests) != m.Leaves {
+		return nil, block.Errorf(block.Invalid, "%d digests for %d leaves", len(out.Digests), m.Leaves)
+	}
+	return out.Digests, nil
 }

@@ -32,6 +32,7 @@ type Conn struct {
 	r     *wire.Reader
 	clock clock.Clock
 	stop  func() bool
+	level wire.Level // the daemon's
 }
 
 // Connect connects to the daemon of a peer. ident has cluster, volume, group and the epochs to
@@ -39,12 +40,12 @@ type Conn struct {
 // Call.Dial.
 func Connect(ctx context.Context, to Peer, ident wire.Identity, sender string, c clock.Clock, certs *trust.Peers) (*Conn, error) {
 	call := Call{Cluster: ident.Cluster, Node: to.Node, Disk: to.Disk, Address: to.Address, Purpose: wire.ForPeers, Sender: sender, Clock: c, Certs: certs}
-	nc, r, _, err := call.Dial(ctx)
+	nc, r, welcome, err := call.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ident.Segment = to.Segment
-	return &Conn{Ident: ident, nc: nc, r: r, clock: c, stop: context.AfterFunc(ctx, func() { nc.Close() })}, nil
+	return &Conn{Ident: ident, nc: nc, r: r, clock: c, level: welcome.Level, stop: context.AfterFunc(ctx, func() { nc.Close() })}, nil
 }
 
 // Close ends the connection.
@@ -128,11 +129,25 @@ func (p *Conn) Stands(n int) ([]wire.Stand, error) {
 	return m.Stands, nil
 }
 
-// Block reads one block as of an LSN, as the peer holds it: its seal is zero if it is not encrypted. It
-// has the checksum that came with it. Error kinds: those of the refusal, NotFound (no data there),
-// Corrupt, Invalid.
+// Version reads the version of block b that was current from since up to at (see wire.Read). Its seal is
+// zero if it is not encrypted. It has the checksum that came with it. Error kinds: those of the refusal,
+// NotFound (the peer does not have that version), Version (the peer is too old to know), Corrupt, Invalid.
+func (p *Conn) Version(b block.Index, since, at block.LSN) (payload []byte, seal block.Seal, err error) {
+	if p.level < wire.VersionsLevel {
+		return nil, seal, block.Errorf(block.Version, "the peer runs an older release, which may return another version of the block: upgrade it")
+	}
+	return p.read(wire.Read{Identity: p.Ident, Since: since, At: at, Block: b, Count: 1, Mending: true})
+}
+
+// Block reads one block as of an LSN. Error kinds: those of Version.
+//
+// Deprecated: an older peer answers with any version of the block. Use Version.
 func (p *Conn) Block(at block.LSN, b block.Index) (payload []byte, seal block.Seal, err error) {
-	m := wire.Read{Identity: p.Ident, At: at, Block: b, Count: 1, Mending: true}
+	return p.read(wire.Read{Identity: p.Ident, At: at, Block: b, Count: 1, Mending: true})
+}
+
+// read sends a READ of one block and returns the answer.
+func (p *Conn) read(m wire.Read) (payload []byte, seal block.Seal, err error) {
 	if err := p.Send(m.Append(nil, wire.TypeRead, 1)); err != nil {
 		return nil, seal, err
 	}
@@ -150,7 +165,7 @@ func (p *Conn) Block(at block.LSN, b block.Index) (payload []byte, seal block.Se
 	}
 	switch {
 	case len(payload) == 0:
-		return nil, seal, block.Errorf(block.NotFound, "block %d holds no data there", b)
+		return nil, seal, block.Errorf(block.NotFound, "block %d holds no data there", m.Block)
 	case len(payload) != block.Size || len(d.Sums) != 1:
 		return nil, seal, block.Errorf(block.Invalid, "one block was asked for, %d bytes came", len(payload))
 	case len(d.Seals) == 1:

@@ -1,0 +1,50 @@
+package wire
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+// The fields of VersionsLevel follow the older layout, which is unchanged while they are zero.
+func TestL8FieldsAreOptional(t *testing.T) {
+	id := Identity{Cluster: block.ClusterID{1}, Volume: block.VolumeID{2}, Segment: block.SegmentID{3}, Epoch: 1, Member: 1}
+	var read Read
+	for size, m := range map[int]Read{
+		84: {Identity: id, At: 7, Count: 1, Mending: true},
+		92: {Identity: id, At: 7, Count: 1, Mending: true, Since: 5},
+	} {
+		meta := m.Append(nil, TypeRead, 1)[HeaderSize:]
+		if err := read.Decode(meta, TypeRead); err != nil || read != m || len(meta) != size {
+			t.Errorf("%d bytes for %+v: %+v, %v", len(meta), m, read, err)
+		}
+	}
+	var mend Mend
+	for size, m := range map[int]Mend{
+		76: {Identity: id, Count: 1, Sums: []block.Sum{1}},
+		84: {Identity: id, Count: 1, Sums: []block.Sum{1}, At: 7},
+	} {
+		meta := m.Append(nil, 1)[HeaderSize:]
+		if err := mend.Decode(meta, TypeMend, block.Size); err != nil || !reflect.DeepEqual(mend, m) || len(meta) != size {
+			t.Errorf("%d bytes for %+v: %+v, %v", len(meta), m, mend, err)
+		}
+	}
+	var digest Digest
+	for size, m := range map[int]Digest{80: {Identity: id, At: 7, Leaves: MaxDigests}, 84: {Identity: id, At: 7, Leaves: 1, Deep: true}} {
+		meta := m.Append(nil, 1)[HeaderSize:]
+		if err := digest.Decode(meta); err != nil || digest != m || len(meta) != size {
+			t.Errorf("%d bytes for %+v: %+v, %v", len(meta), m, digest, err)
+		}
+	}
+	for what, err := range map[string]error{
+		"a span that runs backwards": read.Decode((&Read{Identity: id, At: 7, Count: 1, Mending: true, Since: 8}).Append(nil, TypeRead, 1)[HeaderSize:], TypeRead),
+		"a span in a plain read":     read.Decode((&Read{Identity: id, At: 7, Count: 1, Since: 5}).Append(nil, TypeRead, 1)[HeaderSize:], TypeRead),
+		"a truncated read-point":     mend.Decode((&Mend{Identity: id, Count: 1, Sums: []block.Sum{1}, At: 7}).Append(nil, 1)[HeaderSize:][:80], TypeMend, block.Size),
+		"too many deep digests":      digest.Decode((&Digest{Identity: id, Leaves: MaxDeepDigests + 1, Deep: true}).Append(nil, 1)[HeaderSize:]),
+	} {
+		if block.KindOf(err) != block.Invalid {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+}
