@@ -7653,7 +7653,12 @@ type TrustGroupRequest struct {
 	Scl    uint64                 `protobuf:"varint,3,opt,name=scl,proto3" json:"scl,omitempty"`
 	// lost are segments that are gone for good. If the others are no write quorum the group
 	// goes on without them (R30).
-	Lost          [][]byte `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"`
+	Lost [][]byte `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"`
+	// From level 7 on (L12): voters are the segments that vote afterwards, and rebuild are
+	// survivors that get an empty successor. membership is the epoch for which that was decided.
+	Voters        [][]byte `protobuf:"bytes,5,rep,name=voters,proto3" json:"voters,omitempty"`
+	Rebuild       [][]byte `protobuf:"bytes,6,rep,name=rebuild,proto3" json:"rebuild,omitempty"`
+	Membership    uint32   `protobuf:"varint,7,opt,name=membership,proto3" json:"membership,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7714,6 +7719,27 @@ func (x *TrustGroupRequest) GetLost() [][]byte {
 		return x.Lost
 	}
 	return nil
+}
+
+func (x *TrustGroupRequest) GetVoters() [][]byte {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+func (x *TrustGroupRequest) GetRebuild() [][]byte {
+	if x != nil {
+		return x.Rebuild
+	}
+	return nil
+}
+
+func (x *TrustGroupRequest) GetMembership() uint32 {
+	if x != nil {
+		return x.Membership
+	}
+	return 0
 }
 
 type TrustGroupReply struct {
@@ -10510,12 +10536,17 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x02pg\x18\x03 \x01(\rR\x02pg\x12\x1e\n" +
 	"\n" +
 	"membership\x18\x04 \x01(\rR\n" +
-	"membership\"a\n" +
+	"membership\"\xb3\x01\n" +
 	"\x11TrustGroupRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12\x10\n" +
 	"\x03scl\x18\x03 \x01(\x04R\x03scl\x12\x12\n" +
-	"\x04lost\x18\x04 \x03(\fR\x04lost\"\x11\n" +
+	"\x04lost\x18\x04 \x03(\fR\x04lost\x12\x16\n" +
+	"\x06voters\x18\x05 \x03(\fR\x06voters\x12\x18\n" +
+	"\arebuild\x18\x06 \x03(\fR\arebuild\x12\x1e\n" +
+	"\n" +
+	"membership\x18\a \x01(\rR\n" +
+	"membership\"\x11\n" +
 	"\x0fTrustGroupReply\"\xe3\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
