@@ -36,7 +36,7 @@ func (k *Keeper) askSize(ctx context.Context) {
 			k.mu.asking = false
 			k.mu.Unlock()
 		}()
-		e, err := ask(ctx, gateway, name)
+		e, err := askGateway(ctx, gateway, name)
 		if err != nil {
 			return event{what: ticked}
 		}
@@ -65,7 +65,7 @@ func (k *Keeper) askSize(ctx context.Context) {
 	})
 }
 
-func ask(ctx context.Context, gateway greet.Address, name greet.Name) (greet.Export, error) {
+func askGateway(ctx context.Context, gateway greet.Address, name greet.Name) (greet.Export, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	return greet.Ask(ctx, gateway, name.String())
@@ -76,7 +76,7 @@ func ask(ctx context.Context, gateway greet.Address, name greet.Name) (greet.Exp
 // export, and the device grows without the lift.
 func liftLimits(ctx context.Context, gateway greet.Address, name greet.Name) bool {
 	name.Growing = true
-	_, err := ask(ctx, gateway, name)
+	_, err := askGateway(ctx, gateway, name)
 	return err == nil || errors.Is(err, block.NotFound)
 }
 
