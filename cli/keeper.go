@@ -25,11 +25,16 @@ type keeper struct {
 	mu     struct {
 		sync.Mutex
 		busy, closed bool
+		fencing      map[block.VolumeID]bool
 	}
 }
 
+// maxFences bounds the volumes that a daemon fences at once. The leader reassigns the rest.
+const maxFences = 64
+
 func newKeeper(client *metadata.Client, log *slog.Logger) *keeper {
 	k := &keeper{client: client, log: log}
+	k.mu.fencing = make(map[block.VolumeID]bool)
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }
@@ -53,7 +58,7 @@ func (k *keeper) keep(id block.VolumeID, node block.NodeID) {
 	}
 	k.mu.busy = true
 	k.tasks.Go(func() {
-		err := k.tend(id, metadata.GatewayID(access.GatewayID(trust.Name{Role: trust.Segment, ID: string(node)}, "")))
+		err := k.run(volume.Tend, id, node, "carries changes on, serves nobody")
 		if err != nil && !errors.Is(err, block.Fenced) && k.ctx.Err() == nil {
 			k.log.Info("a volume that nobody uses is left alone", "volume", id, "err", err)
 		}
@@ -63,13 +68,35 @@ func (k *keeper) keep(id block.VolumeID, node block.NodeID) {
 	})
 }
 
-func (k *keeper) tend(id block.VolumeID, name metadata.GatewayID) error {
+// fence opens and closes a volume in the background, regardless of other work (U4).
+func (k *keeper) fence(id block.VolumeID, node block.NodeID) {
+	if k == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.mu.closed || k.mu.fencing[id] || len(k.mu.fencing) >= maxFences {
+		return
+	}
+	k.mu.fencing[id] = true
+	k.tasks.Go(func() {
+		err := k.run(volume.Fence, id, node, "fences the previous gateway, serves no clients")
+		if err != nil && !errors.Is(err, block.Fenced) && !errors.Is(err, block.Held) && k.ctx.Err() == nil {
+			k.log.Warn("cannot fence the gateway of a volume; the metadata service will try again", "volume", id, "err", err)
+		}
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		delete(k.mu.fencing, id)
+	})
+}
+
+// run calls work, which opens the volume, with connections of its own.
+func (k *keeper) run(work func(context.Context, block.VolumeID, volume.Config) error, id block.VolumeID, node block.NodeID, description string) error {
+	name := metadata.GatewayID(access.GatewayID(trust.Name{Role: trust.Segment, ID: string(node)}, ""))
 	cluster, _ := k.client.Seen()
 	pool := newPool(k.client, cluster, name, k.log)
 	defer pool.Close()
-	return volume.Tend(k.ctx, id, volume.Config{
-		Pool: pool, Metadata: k.client, Gateway: name, Description: "carries changes on, serves nobody", Logger: k.log,
-	})
+	return work(k.ctx, id, volume.Config{Pool: pool, Metadata: k.client, Gateway: name, Description: description, Logger: k.log})
 }
 
 func (k *keeper) close() {

@@ -90,6 +90,10 @@ func (r registry) Heartbeat(ctx context.Context, rep segmentd.Report) (segmentd.
 		h.Uses = append(h.Uses, metadata.VolumeUse(u))
 	}
 	h.Whole = rep.Whole
+	for id, epoch := range rep.Writers {
+		h.Writers = append(h.Writers, metadata.ActiveWriter{Volume: id, Epoch: epoch})
+	}
+	h.Writers = h.Writers[:min(len(h.Writers), metadata.MaxVolumes)]
 	for _, s := range rep.Segments[:min(len(rep.Segments), metadata.MaxSegmentReports)] {
 		h.Segments = append(h.Segments, metadata.SegmentReport{
 			SegmentRef: metadata.SegmentRef(s.SegmentRef), State: s.State, Lag: s.Pull.Left, Damaged: uint64(s.BadBlocks),
@@ -116,6 +120,9 @@ func (r registry) Heartbeat(ctx context.Context, rep segmentd.Report) (segmentd.
 	}
 	if !reply.Keep.IsZero() && h.Keeps {
 		r.keeper.keep(reply.Keep, rep.Identity.Node)
+	}
+	for _, id := range reply.Fence {
+		r.keeper.fence(id, rep.Identity.Node)
 	}
 	o := segmentd.Orders{Scrub: reply.Scrub, Length: reply.Length, WentBack: reply.WentBack}
 	o.Grown, o.Whole, o.PlaceUpTo, o.RepairRate, o.TellUses = reply.Grown, reply.Whole, reply.PlaceUpTo, reply.RepairRate, reply.TellUses

@@ -21,7 +21,7 @@ const (
 	accessLook = 100 * time.Millisecond
 	// accessLate is when whoever waits for that is told why it takes so long.
 	accessLate = 3 * time.Second
-	// accessWithin bounds that wait. A gateway that is silent loses the volume after a minute.
+	// accessWithin bounds that wait. Below level 7, a silent gateway is fenced only after a minute.
 	accessWithin = 3 * time.Minute
 )
 
@@ -90,6 +90,10 @@ func changeAccess(ctx context.Context, c *cli.Context, m *metadata.Client, to me
 		case !before.Access.Listed():
 			return block.Errorf(block.Invalid, "volume %s has no list: every client may use it. 'sextant volume allow %s CLIENT...' names the only ones that may", before.Name, before.Name)
 		case !slices.ContainsFunc(before.Access.Clients, func(a metadata.Allowed) bool { return a.Client == name }):
+			if before.AccessWaits { // as after a command that timed out
+				did(c, "%s is not on the list of volume %s; waiting for the last change to take effect", name, before.Name)
+				continue
+			}
 			return block.Errorf(block.NotFound, "%s is not on the list of volume %s, which has %s", name, before.Name, allowedClients(before.Access))
 		}
 	}
@@ -120,13 +124,13 @@ func awaitAccess(ctx context.Context, c *cli.Context, m *metadata.Client, v meta
 	ctx, cancel := context.WithTimeout(ctx, accessWithin)
 	defer cancel()
 	late := time.AfterFunc(accessLate, func() {
-		did(c, "the list is changed; gateway %s has yet to say that it has cut who is not on it. If it is gone another one gets the volume, within two minutes", strings.TrimSpace(string(v.Gateway)+" "+v.Description))
+		did(c, "the list is changed; waiting until gateway %s has disconnected the removed clients, or has been fenced", strings.TrimSpace(string(v.Gateway)+" "+v.Description))
 	})
 	defer late.Stop()
 	for v.AccessWaits {
 		select {
 		case <-ctx.Done():
-			return v, block.Errorf(block.Unavailable, "the list of volume %s is changed, but gateway %s has not said yet that nothing of who is not on it is under way: writes may wait for copies ('sextant status' tells), or the gateway is cut off: stop it then", v.Name, v.Gateway)
+			return v, block.Errorf(block.Unavailable, "the list of volume %s is changed, but writes of removed clients may still take effect: some groups probably lack a write quorum. Fix what 'sextant status' reports, then repeat this command to wait again", v.Name)
 		case <-time.After(accessLook):
 		}
 		now, err := m.Volume(ctx, v.ID.String())

@@ -16,7 +16,7 @@ import (
 // Access says who may use a volume over NBD (C9). Nil: everybody may, as nobody has ever said otherwise.
 type Access struct {
 	Number AccessNumber
-	Epoch  block.VolumeEpoch // the volume's when it became so: later ones began with it
+	Epoch  block.VolumeEpoch // owners up to this epoch may still serve a removed client; 0: none (U3)
 	All    bool              // everybody may; there was a list before
 	// Clients are the list, by name. Nobody else may. Invariant: never changed in place.
 	Clients []Allowed

@@ -84,7 +84,7 @@ func (c *GatewayCalls) RenewLease(ctx context.Context, r LeaseReport) (LeaseRepl
 		Ask:     mapped(own.reply.GetAsk(), nodeID),
 		Crowded: own.reply.GetCrowded(),
 		Access:  AccessFromPB(own.reply.GetAccess()), Keys: KeysRevision(own.reply.GetKeys()),
-		Wanted: own.reply.GetWanted(),
+		Wanted: own.reply.GetWanted(), Roll: rollFromPB(own.reply.GetRoll()),
 	}, nil
 }
 

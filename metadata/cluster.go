@@ -84,6 +84,9 @@ type VolumeStatus struct {
 	Standing *Standing
 	// Unused: its gateway had no client when it was heard last.
 	Unused bool
+	// CutOff is set if its gateway has lost its lease, but segment daemons still hear it (L13).
+	// Clients are told in Problems.
+	CutOff bool
 	// Former: its gateway is of before level 5, and does less for it. Clients are told in Problems.
 	Former bool
 	// DiedOver are nodes whose daemons ended while they carried its changes on, if it is left alone
@@ -102,7 +105,7 @@ type VolumeStatus struct {
 
 // GatewayGone reports whether clients may miss the volume: its gateway is gone without a goodbye.
 func (v *VolumeStatus) GatewayGone() bool {
-	return v.Volume.State != Closed && !v.Volume.Leased && !v.Unused
+	return v.Volume.State != Closed && !v.Volume.Leased && !v.Unused && !v.CutOff
 }
 
 // Damage is a segment of which its node says that blocks are damaged.

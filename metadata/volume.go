@@ -191,6 +191,8 @@ type Volume struct {
 	KeysSince block.VolumeEpoch
 	// PGs is the number of protection groups placed.
 	PGs int
+	// Unopened is how many of them the owner has reported that it cannot open. It is not sent to clients.
+	Unopened int
 	// Version goes up with each change that its gateway has to learn of:
 	// its size, its configuration, or the address or boot of any node.
 	Version ConfigVersion
@@ -201,8 +203,8 @@ type Volume struct {
 	LeaseAge time.Duration
 	// Used is the data that it holds, counted once (H21); nil: its nodes have not told yet.
 	Used *block.ByteCount
-	// AccessWaits: who may not use it any more may still do so, until its gateway has said that it has cut
-	// them, or the next one has the volume.
+	// AccessWaits is set until the last change of Access is in force: a removed client may still
+	// write (U3), or the gateway that holds the lease has not applied the list yet.
 	AccessWaits bool
 }
 
@@ -428,6 +430,7 @@ type LeaseReply struct {
 	// of its data stays in its origin until that is over.
 	Crowded bool
 	Access  *Access // if that of the report is not the last; else nil
+	Roll    *Roll   // goes with Access; nil below level 7
 	// Wanted: somebody waits for the volume. A gateway that serves nobody gives it up (A7).
 	Wanted bool
 }

@@ -29,6 +29,8 @@ type hosted struct {
 	// compared: since the start it was found to have what its peers have, or it was made
 	// since. lacks: a peer has had more for a while, as gossip knows.
 	compared, lacks atomic.Bool
+	// writer is the epoch of the last message accepted since the last heartbeat, or 0 (L13).
+	writer atomic.Uint32
 }
 
 func newHosted(log *logstore.Segment, on *disk, core *segment.Core) *hosted {
@@ -79,6 +81,7 @@ func (h *hosted) ref() SegmentRef {
 // settled does what the writer's progress allows, after its records are
 // durable: it moves the floor (R13) and ends the state of damage.
 func (h *hosted) settled(epoch block.VolumeEpoch, p wire.Progress) error {
+	h.writer.Store(uint32(epoch))
 	scl := h.log.SCL()
 	if f := segment.FloorFor(epoch, p.Floor, scl); f != 0 {
 		if err := h.log.SetFloor(f); err != nil {

@@ -84,6 +84,7 @@ func (r *reporter) beat() {
 	defer cancel()
 	report := s.Report()
 	report.Reached = r.witness.take()
+	report.Writers = activeWriters(s.segments.all())
 	report.Uses, report.AllUses = r.uses.news(s.clock.Now(), s.segments.all)
 	report.Segments = append(report.Segments, r.missing.report(&s.segments)...)
 	orders, err := s.cfg.Registry.Heartbeat(ctx, report)

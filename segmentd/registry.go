@@ -88,6 +88,8 @@ type Report struct {
 	Comparing int
 	// Segments are those that are not simply healthy.
 	Segments []SegmentReport
+	// Writers has the epoch of each volume whose writer has sent a message since the last heartbeat (L13).
+	Writers map[block.VolumeID]block.VolumeEpoch
 	// Dropped have been dropped as ordered.
 	Dropped []SegmentRef
 	// Failed is why the disk has ended, or empty.

@@ -18,6 +18,11 @@ type listed struct {
 	list *metadata.Access
 	// settled is the number of the last list that all clients went by.
 	settled metadata.AccessNumber
+	// draining is set when a list removes a right, until no write from before can take effect (U5).
+	draining bool
+	// roll came with the list numbered rollList. The next user of guests.roll adopts it (U6).
+	roll     *metadata.Roll
+	rollList metadata.AccessNumber
 }
 
 // caller is the client as a list may have it.
@@ -25,10 +30,13 @@ func (c *Client) caller() metadata.Caller {
 	return metadata.Caller{Certificate: c.Certificate, Name: c.Name, Local: c.Local, Role: c.Role}
 }
 
-// rightLocked notes what a client may do. Error kind: NotFound: nothing.
+// rightLocked notes what a client may do. Error kinds: NotFound: nothing; Unavailable: errListChanging.
 func (s *guests) rightLocked(g *Guest) error {
 	if g.Right = metadata.Decide(g.caller(), s.mu.access.list); g.Right == metadata.NoRight {
 		return block.Errorf(block.NotFound, "volume %s is not for client %s", s.info.Name, g.caller())
+	}
+	if s.drainingLocked() {
+		return errListChanging
 	}
 	return nil
 }
@@ -40,10 +48,11 @@ func (s *guests) goBy(list *metadata.Access) {
 	if list.Last() <= s.mu.access.list.Last() {
 		return
 	}
+	s.mu.access.draining = s.mu.access.draining || metadata.RemovesRight(s.mu.access.list, list)
 	s.mu.access.list = list
 	for g := range s.mu.here {
 		if metadata.Decide(g.caller(), list) < g.Right && !g.out && !mutant.On(mutant.AccessStays) {
-			g.out = true
+			g.out, s.mu.access.draining = true, true
 			s.log.Info("a client is cut: it may not use the volume any more, or only read it", "client", g.caller().String())
 			g.cutLocked()
 		}
@@ -70,16 +79,13 @@ func (g *Guest) cutLocked() {
 	}
 }
 
-// goesBy is the number of the list that all clients go by who are here.
+// goesBy returns the number of the newest list that is fully in force.
 func (s *guests) goesBy() *metadata.AccessNumber {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := s.mu.access.list.Last()
-	for g := range s.mu.here {
-		if g.out {
-			n = s.mu.access.settled
-		}
+	if !s.drainingLocked() {
+		s.mu.access.settled = s.mu.access.list.Last()
 	}
-	s.mu.access.settled = n
+	n := s.mu.access.settled
 	return &n
 }

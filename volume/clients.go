@@ -65,6 +65,7 @@ type guests struct {
 	unattended atomic.Bool   // it is open for no client
 	wanted     chan struct{} // has a token when somebody waits for the volume elsewhere
 	roll       rolled
+	failed     *stranded // the volume's failed writes that can still commit
 
 	mu struct {
 		sync.Mutex
@@ -79,7 +80,14 @@ type guests struct {
 // NoSpace; Unavailable; those of a volume that has ended.
 func (v *Volume) Meet(ctx context.Context, c Client) (*Guest, error) {
 	g := &Guest{Client: c, v: v}
-	if err := v.admit(ctx, g); err != nil {
+	err := v.admit(ctx, g)
+	for began := v.now(); errors.Is(err, errListChanging) && v.now()-began < placeTimeout && ctx.Err() == nil; {
+		v.rest(admitRetry)
+		if err = v.ended(); err == nil {
+			err = v.admit(ctx, g)
+		}
+	}
+	if err != nil {
 		if errors.Is(err, block.Fenced) { // and the next renewal of the lease would find that, too
 			v.end(block.Wrap(block.Fenced, err, "volume %s", v.info.Name))
 		}
@@ -92,19 +100,24 @@ func (s *guests) admit(ctx context.Context, g *Guest) error {
 	s.roll.mu.Lock()
 	defer s.roll.mu.Unlock()
 	s.mu.Lock()
+	s.adoptRollLocked()
 	err := s.rightLocked(g)
 	s.mu.Unlock()
 	switch {
 	case err != nil:
 		return err
 	case g.New:
-		id, err := s.newAttachment(ctx, g.Name)
+		id, err := s.newAttachment(ctx, g.Client)
 		if err != nil {
 			return err
 		}
 		g.Attachment, g.New = id, false
 	case g.Attachment != "" && !s.roll.all.mayReturn(g.String()) && !mutant.On(mutant.OutdatedReturns):
 		return block.Errorf(block.Stale, "others have written to volume %[1]s while %[2]s was away, so what %[2]s has in memory is out of date: unmount it there, and attach it anew", s.info.Name, g.Name)
+	case g.Attachment != "":
+		if err := s.updateCaller(ctx, g); err != nil {
+			return err
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -222,7 +235,7 @@ func (s *guests) Others(client string) []string {
 func (g *Guest) begin(w Waiter) error {
 	v, began := g.v, g.v.now()
 	for {
-		waited, err := v.tellWriter(g.String(), g.Attachment != "")
+		waited, err := v.tellWriter(g)
 		if err == nil && waited && hungUp(w) {
 			err = errHungUp
 		}

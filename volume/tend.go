@@ -13,6 +13,8 @@ const (
 	// have changed before it ends.
 	tendLook  = 500 * time.Millisecond
 	tendQuiet = 5 * time.Second
+	// fenceStall exceeds openedPause, so that the groups that cannot be opened are reported first.
+	fenceStall = 15 * time.Second
 )
 
 // Tend is a *keeper*: it opens a volume that nobody uses, carries the changes of its groups on, ends the
@@ -20,12 +22,49 @@ const (
 // has the volume at once, and the keeper ends (rules H1 to H3). Error kinds: those of Open; Held:
 // somebody has it; Closed, Fenced: it was taken.
 func Tend(ctx context.Context, id block.VolumeID, cfg Config) error {
+	return runWorker(ctx, id, cfg, func(v *Volume) { v.tendUntilQuiet(ctx) })
+}
+
+// Fence opens a volume like Tend, and closes it as soon as no earlier gateway can read or
+// write it (U4). It reads no data, so the volume may be encrypted or depend on an origin.
+// Error kinds: those of Tend; Unavailable: some groups cannot be opened.
+func Fence(ctx context.Context, id block.VolumeID, cfg Config) error {
+	var unfenced error
+	if err := runWorker(ctx, id, cfg, func(v *Volume) { unfenced = v.awaitFenced(ctx) }); err != nil {
+		return err
+	}
+	return unfenced
+}
+
+// awaitFenced waits until all groups are open and the leases of earlier gateways have expired.
+// It gives up when no group has opened for fenceStall, so that another daemon can try.
+func (v *Volume) awaitFenced(ctx context.Context) error {
+	left, progress := len(v.opening.unopened()), v.now()
+	for !v.leasesSettled() {
+		if n := len(v.opening.unopened()); n < left {
+			left, progress = n, v.now()
+		} else if v.now()-progress >= fenceStall {
+			return block.Errorf(block.Unavailable, "volume %s: %s cannot be opened", v.info.Name, block.Counted(left, "group"))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-v.ctx.Done():
+			return v.ended()
+		case <-v.cfg.Pool.cfg.Clock.After(tendLook):
+		}
+	}
+	return nil
+}
+
+// runWorker opens a volume for no client, calls work, and closes the volume.
+func runWorker(ctx context.Context, id block.VolumeID, cfg Config, work func(*Volume)) error {
 	cfg.keeper, cfg.Unattended = true, true
 	v, err := Open(ctx, id.String(), cfg)
 	if err != nil {
 		return err
 	}
-	v.tendUntilQuiet(ctx)
+	work(v)
 	ended := v.ended()
 	bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), placeTimeout)
 	defer cancel()

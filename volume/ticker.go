@@ -126,7 +126,7 @@ func (v *Volume) keepLease() {
 	defer timer.Stop()
 	defer v.holding.expect(0, 0)
 	reachable := true
-	for {
+	for turn := 0; ; turn++ {
 		select {
 		case <-v.ctx.Done():
 			return
@@ -150,6 +150,9 @@ func (v *Volume) keepLease() {
 		case reachable:
 			reachable = false
 			v.log.Warn("lease cannot be renewed; reads go on as long as a read quorum of segments answers, but where nothing was ever written they wait", "err", err)
+		}
+		if err != nil {
+			v.pingCopies(turn)
 		}
 		v.absent.failHeld()
 		now, next := v.now(), renewalAfter(began)
@@ -202,6 +205,7 @@ func (v *Volume) renew() error {
 	v.limits.set(reply.Limits)
 	v.crowded.Store(reply.Crowded)
 	v.goBy(reply.Access)
+	v.receiveRoll(reply.Access.Last(), reply.Roll)
 	v.sealing.heed(reply.Keys)
 	if reply.Wanted {
 		select {

@@ -107,6 +107,7 @@ func newVolume(cfg Config, info metadata.Volume, clean bool) *Volume {
 	v.size.Store(uint64(info.Geometry.Size))
 	v.guests.tenure, v.absent.tenure = &v.tenure, &v.tenure
 	v.guests.mu.access.list, v.wanted = info.Access, make(chan struct{}, 1)
+	v.guests.failed, v.roll.list = &v.stranded, info.Access.Last()
 	v.changes = changes{placement: &v.placement, ready: make(chan struct{}, 1)}
 	v.opening = opening{placement: &v.placement, changes: &v.changes, whole: make(chan struct{})}
 	v.pending.init(maxPendingBytes, cfg.Pool.cfg.Clock)
@@ -139,7 +140,8 @@ func Open(ctx context.Context, nameOrID string, cfg Config) (*Volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	if from := opened.Volume.Origin; from.Needed() && cfg.Origin == nil {
+	usesOrigin := opened.Volume.Origin.Needed() && !cfg.keeper // a repair worker reads no data
+	if usesOrigin && cfg.Origin == nil {
 		return nil, block.Errorf(block.Invalid, "volume %s has not all its data yet, and this program cannot bring it over", nameOrID)
 	}
 	v := newVolume(cfg, opened.Volume, opened.CleanHandover)
@@ -151,7 +153,7 @@ func Open(ctx context.Context, nameOrID string, cfg Config) (*Volume, error) {
 		v.emptyUntil = v.now() + quorum.LeaseWait
 		v.knownUntil = v.emptyUntil - opened.FormerFor
 	}
-	if from := v.info.Origin; from.Needed() {
+	if usesOrigin {
 		v.source = newOrigin(v, cfg.Origin(&v.info, keys))
 		v.origin.Store(v.source)
 	}
@@ -230,6 +232,7 @@ func (v *Volume) Close(ctx context.Context) error {
 		v.endBackup(false)
 		return nil
 	}
+	settled = settled && !v.writesInDoubt()
 	var b outbox
 	v.abandon(&b)
 	v.cancel()

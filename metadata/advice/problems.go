@@ -201,6 +201,10 @@ func volumeProblems(vs metadata.VolumeStatus, young bool) []metadata.Problem {
 	if v.Deleting {
 		return all // its nodes' problems tell what it waits for
 	}
+	if vs.CutOff {
+		add(false, fmt.Sprintf("its gateway %s (%s) cannot reach the metadata service, but still serves clients: repair of the volume waits, and so do first writes to new ranges", v.Gateway, v.Description),
+			"restore the network between the gateway and the metadata members, or stop the gateway and move its clients to another one")
+	}
 	if vs.GatewayGone() && !young {
 		add(false, fmt.Sprintf("its gateway %s (%s) is gone without a goodbye", v.Gateway, v.Description), "start a gateway: it opens the volume anew when a client connects")
 	}

@@ -37,6 +37,9 @@ func (s *forVolumes) ChangeAccess(ctx context.Context, req *pb.ChangeAccessReque
 		Event: done("volume "+v.Name, "%s", accessChanges(req)),
 		Body:  &pb.Command_ChangeAccess{ChangeAccess: &pb.ChangeAccess{Id: metadata.IDToPB(v.ID), Allow: req.GetAllow(), Disallow: req.GetDisallow(), All: req.GetAll()}},
 	})
+	if err == nil {
+		s.soft.orphans(r.Volume, "") // forgets removed clients, even if they are allowed again
+	}
 	return s.volumeReply(r.Volume, err)
 }
 
@@ -122,20 +125,8 @@ func (s *soft) listless(v metadata.Volume) string {
 	return string(v.Gateway)
 }
 
-// accessWaits reports whether clients that may not use a volume any more may still do so. Its gateway may have said
-// that it goes by the last list. If it is silent, the next one fences it, once that has opened the volume.
-func accessWaits(v *metadata.Volume, applied bool) bool {
-	switch {
-	case v.Access == nil, v.State == metadata.Closed:
-		return false
-	case v.State != metadata.Open:
-		return true
-	}
-	return !applied && v.Epoch <= v.Access.Epoch
-}
-
-// strays are the volumes whose gateways went before they said that they go by the last list. They may be cut off and
-// serve on, so a keeper has to fence them.
+// strays are the idle volumes with a pending revocation. They get an ordinary repair worker,
+// in case all segment daemons are too old to fence on request (fencing.go).
 func strays(volumes []steward.Volume) (all []block.VolumeID) {
 	for i := range volumes {
 		if v := &volumes[i]; v.Idle && v.AccessWaits {

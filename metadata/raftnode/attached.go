@@ -34,6 +34,15 @@ func (s *forGateways) attached(ctx context.Context, v metadata.Volume, level uin
 	return none, err
 }
 
+// roll is what a gateway gets with a new access list (U6); attached was read together with v. Below
+// state.RevocationLevel there is none: outdated notes are accepted, so the gateway may have a newer one.
+func (s *forGateways) roll(v metadata.Volume, attached []metadata.Attachment) *pb.Roll {
+	if s.level() < state.RevocationLevel {
+		return nil
+	}
+	return &pb.Roll{Attached: metadata.AttachedToPB(attached), Waiting: s.soft.orphans(v, "")}
+}
+
 // machineOf is the name of a client without its attachment.
 func machineOf(client string) string {
 	name, _, _ := strings.Cut(client, "/")

@@ -5,15 +5,12 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/placement"
 	"github.com/sextantdisk/sextant/metadata/steward"
 )
 
 const (
-	// goneFor is for how long a gateway has to be gone before a keeper may have its volume (H1).
-	goneFor = time.Minute
 	// keeperWithin is how long a keeper may take to open its volume before another one is sent.
 	keeperWithin = 30 * time.Second
 	// clientWithin is how long a change that a person has begun waits for a client's gateway.
@@ -184,28 +181,4 @@ func (k *keepers) next(node block.NodeID, boot block.Boot, now time.Duration) bl
 		return id
 	}
 	return block.VolumeID{}
-}
-
-// idle reports whether nobody has a volume, so that a keeper may (H1). Its data has to be all there.
-func (s *soft) idle(v metadata.Volume) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.idleLocked(v)
-}
-
-func (s *soft) idleLocked(v metadata.Volume) bool {
-	now, since := s.clock.Now(), s.mu.since
-	l, known := s.mu.leases[v.ID]
-	if known && l.epoch >= v.Epoch {
-		since = l.renewed
-	}
-	switch {
-	case v.Deleting && v.Trash == 0, v.Origin.Needed():
-		return false
-	case known && l.epoch > v.Epoch && now.Sub(since) < s.leaseFor:
-		return false // somebody opens it
-	case v.State == metadata.Closed:
-		return true
-	}
-	return now.Sub(since) >= goneFor || mutant.On(mutant.KeeperTakesOver)
 }

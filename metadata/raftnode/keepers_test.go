@@ -29,7 +29,7 @@ func TestH1KeeperComesWhereNobodyIs(t *testing.T) {
 	if _, err := openKeeper(t, c); !errors.Is(err, block.Held) {
 		t.Errorf("a keeper, a moment after the gateway was heard last: %v", err)
 	}
-	hand.Advance(goneFor)
+	hand.Advance(steward.GoneFor)
 	if o, err := openKeeper(t, c); err != nil || o.Volume.Epoch != v.Epoch+1 {
 		t.Errorf("a keeper, long after: %+v, %v", o, err)
 	}
@@ -194,7 +194,7 @@ func TestNobodyMissesAKeeper(t *testing.T) {
 	n.soft.mu.Lock()
 	delete(n.soft.mu.leases, v.ID) // as a new leader has it
 	n.soft.mu.Unlock()
-	hand.Advance(goneFor)
+	hand.Advance(steward.GoneFor)
 	if st := n.status(); st.Volumes[0].GatewayGone() {
 		t.Errorf("status has %+v", st.Problems)
 	}

@@ -141,6 +141,7 @@ func (n *Node) prepare(ctx context.Context, t term) {
 			n.wg.Go(func() { n.checkUp(ctx) })
 			n.wg.Go(func() { n.tendTrash(ctx) })
 			n.wg.Go(func() { n.overseer.run(ctx) })
+			n.wg.Go(func() { n.enforceAccess(ctx) })
 			n.tend(ctx)
 			return
 		}

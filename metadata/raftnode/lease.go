@@ -179,12 +179,16 @@ func (s *soft) describeLease(v *metadata.Volume) {
 	defer s.mu.Unlock()
 	l, known := s.mu.leases[v.ID]
 	known = known && l.epoch == v.Epoch
-	v.AccessWaits = accessWaits(v, known && l.access != nil && *l.access >= v.Access.Last())
+	w := s.writerLocked(v)
+	v.AccessWaits = steward.RevocationPending(v, w)
 	if !known || v.State == metadata.Closed {
 		return
 	}
 	v.LeaseAge = s.clock.Now().Sub(l.renewed)
 	v.Leased = v.LeaseAge < s.leaseFor
+	if v.Leased && l.access != nil && !w.Confirmed {
+		v.AccessWaits = true // its gateway would still refuse a client that was just added
+	}
 }
 
 // reported is a volume with what its gateway told last, if it still holds it. Nobody may change that.
@@ -238,7 +242,8 @@ func (s *soft) told(volumes []metadata.Volume) []steward.Volume {
 		if known && l.epoch == v.Epoch && v.Leased && v.State == metadata.Open && l.lacking != nil {
 			t.Told, t.Lacking, t.More = true, l.lacking, l.more
 		}
-		t.Idle = !t.Told && s.idleLocked(v)
+		w := s.writerLocked(&v)
+		t.Idle = !t.Told && steward.MayRepair(&v, w)
 		all = append(all, t)
 	}
 	return all

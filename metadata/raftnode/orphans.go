@@ -17,6 +17,18 @@ import (
 // orphanFor is how long: as long as 'sextant attach' waits by default.
 const orphanFor = time.Hour
 
+// orphan is a machine that waits for a gateway.
+type orphan struct {
+	since   time.Time
+	callers []metadata.Caller // how access lists identify its connections; empty if that is unknown
+}
+
+// removed reports whether the list admits none of its connections, so that it cannot return (U6).
+func (o orphan) removed(list *metadata.Access) bool {
+	admitted := func(c metadata.Caller) bool { return metadata.Decide(c, list) != metadata.NoRight }
+	return len(o.callers) > 0 && !slices.ContainsFunc(o.callers, admitted)
+}
+
 // orphans are the clients of a volume whose gateway went without a goodbye, but for one.
 func (s *soft) orphans(v metadata.Volume, but string) []string {
 	s.mu.Lock()
@@ -25,22 +37,28 @@ func (s *soft) orphans(v metadata.Volume, but string) []string {
 	l, known := s.mu.leases[v.ID]
 	if known && l.epoch == v.Epoch && v.State != metadata.Closed && now.Sub(l.renewed) >= s.leaseFor {
 		for _, c := range l.clients {
-			s.orphanLocked(v.ID, c, l.renewed)
+			s.orphanLocked(v.ID, c, &l)
 		}
 	}
-	maps.DeleteFunc(s.mu.orphans[v.ID], func(_ string, since time.Time) bool { return now.Sub(since) >= orphanFor })
+	maps.DeleteFunc(s.mu.orphans[v.ID], func(_ string, o orphan) bool { return now.Sub(o.since) >= orphanFor || o.removed(v.Access) })
 	names := slices.Sorted(maps.Keys(s.mu.orphans[v.ID]))
 	return slices.DeleteFunc(names, func(c string) bool { return c == machineOf(but) })
 }
 
-func (s *soft) orphanLocked(id block.VolumeID, client string, since time.Time) {
+func (s *soft) orphanLocked(id block.VolumeID, client string, l *lease) {
 	if client = machineOf(client); client == "" {
 		return
 	}
 	if s.mu.orphans[id] == nil {
-		s.mu.orphans[id] = map[string]time.Time{}
+		s.mu.orphans[id] = map[string]orphan{}
 	}
-	s.mu.orphans[id][client] = since
+	o := orphan{since: l.renewed}
+	for _, c := range l.served {
+		if c.Name == client {
+			o.callers = append(o.callers, c.Caller)
+		}
+	}
+	s.mu.orphans[id][client] = o
 }
 
 // returnedLocked forgets clients that a gateway serves again.

@@ -139,6 +139,7 @@ func (n *Node) status() metadata.Status {
 	for _, v := range n.volumes() {
 		vs := n.soft.reported(v)
 		vs.UnhealthyTotal = len(vs.Unhealthy)
+		vs.CutOff = v.State != metadata.Closed && n.soft.writer(&v).Serving(&v) && !n.soft.young()
 		vs.Unused, vs.DiedOver, vs.Keyless = n.soft.unused(v), n.overseer.diedOver(v.ID), n.soft.keyless.of(v.ID)
 		n.fsm.view(func(s *state.State) {
 			vs.Changes, vs.ChangesTotal = s.Of(v.ID).Changes(metadata.MaxChanging)

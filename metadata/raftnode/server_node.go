@@ -123,9 +123,11 @@ func (s *forDaemons) Heartbeat(ctx context.Context, req *pb.HeartbeatRequest) (*
 	if h.Goodbye {
 		s.soft.leave(h)
 		s.overseer.leave(h.Node)
+		s.soft.fences.leave(h.Node)
 		return &pb.HeartbeatReply{Cluster: metadata.IDToPB(s.id.cluster)}, nil
 	}
 	heard := s.soft.hear(h.Node, h.Boot, h)
+	s.soft.hearWriters(h.Writers)
 	if len(h.Dropped) > 0 {
 		_, err := s.propose(ctx, &pb.Command{Body: &pb.Command_ForgetSegments{ForgetSegments: &pb.ForgetSegments{
 			Node: string(h.Node), Segments: metadata.SegmentRefsToPB(h.Dropped),
@@ -139,6 +141,7 @@ func (s *forDaemons) Heartbeat(ctx context.Context, req *pb.HeartbeatRequest) (*
 	return &pb.HeartbeatReply{
 		Ask:     metadata.AskToPB(s.overseer.askNode(node, h.Reached)),
 		Keep:    s.overseer.keep(h),
+		Fence:   s.soft.fences.assign(&h, s.soft.clock.Now()),
 		Cluster: metadata.IDToPB(s.id.cluster), State: pb.NodeState(node.State), Drop: metadata.SegmentRefsToPB(drop),
 		Scrub: s.soft.notices.takeScrub(h.Node), Length: uint64(max(heard.length, node.Length)),
 		Trust: metadata.TrustToPB(s.soft.notices.trustOf(h.Boot, h.Segments)), WentBack: heard.wentBack, Grown: s.soft.notices.grown(s.soft.downAfter()), Whole: s.soft.notices.whole(),

@@ -40,8 +40,8 @@ func (s *forGateways) OpenVolume(ctx context.Context, req *pb.OpenVolumeRequest)
 			}
 		}
 		if req.GetKeeper() {
-			if err == nil && !s.soft.idle(v) {
-				err = block.Errorf(block.Held, "volume %s is in use: it needs no keeper", v.Name)
+			if err == nil {
+				err = s.admitWorker(&v, req.GetLevel())
 			}
 		} else if !req.GetTakeover() {
 			v, err = s.soft.free(ctx, asker{gateway, req.GetClient()}, asked, look)
@@ -180,11 +180,13 @@ func (s *forGateways) renew(t term, req *pb.RenewLeaseRequest) (*pb.RenewLeaseRe
 	}
 	var v metadata.Volume
 	var changing []metadata.PGMembership
+	var attached []metadata.Attachment
 	s.fsm.view(func(st *state.State) {
 		if err = st.CheckOwner(r.Volume, r.Epoch); err != nil {
 			return
 		}
 		changing = st.Of(r.Volume).Changing(append(r.Changing, r.Lacking.Known()...))
+		attached = st.Of(r.Volume).Attached()
 		v, err = st.Volume(r.Volume.String())
 		for i := range r.Unhealthy {
 			h := &r.Unhealthy[i]
@@ -209,7 +211,7 @@ func (s *forGateways) renew(t term, req *pb.RenewLeaseRequest) (*pb.RenewLeaseRe
 	reply.Ask = names(s.overseer.askGateway(r.Gateway, r.Reached))
 	reply.Crowded = s.crowded(v)
 	if r.Access != nil && *r.Access != v.Access.Last() {
-		reply.Access = metadata.AccessToPB(v.Access)
+		reply.Access, reply.Roll = metadata.AccessToPB(v.Access), s.roll(v, attached)
 	}
 	if v.Keys != nil {
 		reply.Keys = uint32(v.Keys.Revision)

@@ -27,6 +27,7 @@ type soft struct {
 	notices  notices
 	backups  *backups
 	keyless  keyless
+	fences   fences
 	gateways gatewayReports
 
 	mu struct {
@@ -36,13 +37,14 @@ type soft struct {
 		nodes       map[block.NodeID]heard
 		held        held
 		leases      map[block.VolumeID]lease
-		signs       sign                                    // of life of all leases; never goes back
-		awaited     map[block.VolumeID]chan struct{}        // closed and taken out when there is news of the owner
-		moments     map[block.VolumeID]uint64               // tokens of moments that somebody waits for
-		orphans     map[block.VolumeID]map[string]time.Time // see orphans.go
-		slow        map[block.NodeID]bool                   // with slow disks, as the steward has found
-		unreachable map[block.NodeID]bool                   // as slow
-		revoked     map[block.NodeID]time.Time              // when somebody has last called with a revoked certificate of it
+		signs       sign                                 // of life of all leases; never goes back
+		awaited     map[block.VolumeID]chan struct{}     // closed and taken out when there is news of the owner
+		moments     map[block.VolumeID]uint64            // tokens of moments that somebody waits for
+		orphans     map[block.VolumeID]map[string]orphan // see orphans.go
+		writers     map[block.VolumeID]activity          // see writers.go
+		slow        map[block.NodeID]bool                // with slow disks, as the steward has found
+		unreachable map[block.NodeID]bool                // as slow
+		revoked     map[block.NodeID]time.Time           // when somebody has last called with a revoked certificate of it
 	}
 }
 
@@ -88,7 +90,9 @@ func (s *soft) reset(t term) {
 	s.mu.awaited = make(map[block.VolumeID]chan struct{})
 	s.mu.slow, s.mu.unreachable, s.mu.revoked = nil, nil, make(map[block.NodeID]time.Time)
 	s.mu.moments = make(map[block.VolumeID]uint64)
-	s.mu.orphans = make(map[block.VolumeID]map[string]time.Time)
+	s.mu.orphans = make(map[block.VolumeID]map[string]orphan)
+	s.mu.writers = make(map[block.VolumeID]activity)
+	s.fences.reset()
 	s.notices.reset()
 }
 

@@ -122,7 +122,9 @@ func (vs *volumes) dispatch(c *pb.Command) Result {
 	case *pb.Command_SetVolume:
 		return vs.setVolume(b.SetVolume)
 	case *pb.Command_ChangeAccess:
-		return vs.changeAccess(b.ChangeAccess)
+		return vs.changeAccess(b.ChangeAccess, c.GetVersion())
+	case *pb.Command_ConfirmAccess:
+		return change(vs.keptVolume, b.ConfirmAccess.GetId(), b.ConfirmAccess, (*Volume).confirmAccess)
 	case *pb.Command_SetVolumeKeys:
 		return vs.setKeys(b.SetVolumeKeys)
 	case *pb.Command_NoteRewritten:
@@ -140,7 +142,9 @@ func (vs *volumes) dispatch(c *pb.Command) Result {
 	case *pb.Command_EndOrigin:
 		return Result{Err: vs.endOrigin(b.EndOrigin)}
 	case *pb.Command_NoteAttached:
-		return change(vs.writersVolume, b.NoteAttached.GetVolume(), b.NoteAttached, (*Volume).noteAttached)
+		return change(vs.writersVolume, b.NoteAttached.GetVolume(), b.NoteAttached, func(v *Volume, b *pb.NoteAttachedRequest) error {
+			return v.noteAttached(b, c.GetVersion())
+		})
 	case *pb.Command_OpenVolume:
 		return vs.openVolume(b.OpenVolume)
 	case *pb.Command_OpenDone:

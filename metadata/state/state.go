@@ -48,6 +48,8 @@ import (
 //	6: encrypted volumes: the commands SetVolumeKeys and NoteRewritten; CreateVolume.keys; VolumeRecord.keys,
 //	   rewritten, stored, moved and since.
 //	7: the list of gateways: the command SetGateways; SnapshotRecord.gateways.
+//	   Revocations: the command ConfirmAccess; Attachment.caller and NoteAttachedRequest.access.
+//	   ChangeAccess sets Access.epoch only if it removes a right, and prunes VolumeRecord.attached.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is

@@ -263,7 +263,7 @@ func (v *Volume) admit(cl *cluster, as *metadata.Access) {
 }
 
 // changeAccess lets clients use a volume, and others not any more (C9).
-func (vs *volumes) changeAccess(c *pb.ChangeAccess) Result {
+func (vs *volumes) changeAccess(c *pb.ChangeAccess, version uint32) Result {
 	v, err := vs.liveVolume(c.GetId())
 	if err != nil {
 		return refused(err)
@@ -275,7 +275,7 @@ func (vs *volumes) changeAccess(c *pb.ChangeAccess) Result {
 	case v.access.Listed() == !c.GetAll() && (c.GetAll() || slices.Equal(v.access.Clients, list)): // the same request again
 		return Result{Volume: v.view()}
 	}
-	v.access = &metadata.Access{Number: metadata.AccessNumber(vs.cluster.applied), Epoch: v.epoch, All: c.GetAll(), Clients: list}
+	v.setAccess(metadata.Access{Number: metadata.AccessNumber(vs.cluster.applied), All: c.GetAll(), Clients: list}, version)
 	v.version++
 	return Result{Volume: v.view()}
 }

@@ -1,0 +1,75 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/metadata"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+)
+
+// RevocationLevel is the first level at which Access.Epoch is set only while a revocation is
+// pending (U3, U4), and at which a revocation removes clients from the roll (U6).
+const RevocationLevel = 7
+
+// setAccess replaces the volume's list. version is that of the command.
+func (v *Volume) setAccess(next metadata.Access, version uint32) {
+	switch {
+	case version < RevocationLevel:
+		next.Epoch = v.epoch
+	case v.clean: // no gateway can serve anyone
+	case metadata.RemovesRight(v.access, &next):
+		next.Epoch = v.epoch
+	case v.access != nil:
+		next.Epoch = v.access.Epoch // an earlier revocation may still be pending
+	}
+	v.access = &next
+	if version >= RevocationLevel {
+		v.pruneRoll()
+	}
+}
+
+// pruneRoll removes the attachments of clients that the list does not admit (U6). An attachment
+// whose caller is unknown stays: its name may differ from the certificate that the list names.
+func (v *Volume) pruneRoll() {
+	if len(v.attached) == 0 {
+		return
+	}
+	v.attached = slices.DeleteFunc(slices.Clone(v.attached), func(a metadata.Attachment) bool {
+		return a.Caller != metadata.Caller{} && metadata.Decide(a.Caller, v.access) == metadata.NoRight
+	})
+	if len(v.attached) == 0 && !mutant.On(mutant.RollRestored) {
+		v.attached = []metadata.Attachment{{}} // an empty roll would admit everyone
+	}
+}
+
+// checkRollCurrent refuses a roll that is based on an earlier list, and so may contain removed clients (U6).
+func (v *Volume) checkRollCurrent(c *pb.NoteAttachedRequest) error {
+	if c.Access == nil || metadata.AccessNumber(c.GetAccess()) == v.access.Last() || mutant.On(mutant.RollRestored) {
+		return nil
+	}
+	return block.Errorf(block.Stale, "volume %s: the access list has changed since the gateway last read it", v.name)
+}
+
+// confirmAccess records that no revocation is pending. A later leader does not have to hear
+// that from the gateway again, and so does not fence it for being silent.
+func (v *Volume) confirmAccess(c *pb.ConfirmAccess) error {
+	if v.access != nil && v.access.Number == metadata.AccessNumber(c.GetNumber()) {
+		confirmed := *v.access
+		confirmed.Epoch = 0
+		v.access = &confirmed
+	}
+	return nil
+}
+
+// Revoking returns the volumes with a revocation that is not yet recorded as being in force, ordered by id.
+func (vs *volumes) Revoking() (all []metadata.Volume) {
+	for _, v := range vs.byID {
+		if v.access != nil && v.access.Epoch != 0 && !v.deleting {
+			all = append(all, v.view())
+		}
+	}
+	slices.SortFunc(all, func(a, b metadata.Volume) int { return slices.Compare(a.ID[:], b.ID[:]) })
+	return all
+}
