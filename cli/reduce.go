@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -24,6 +25,8 @@ type zoneChange struct {
 	done     func(*metadata.PGConfig) bool
 	// may: nothing about the group itself keeps the change from beginning.
 	may func(*metadata.PGConfig) bool
+	// concerns: the group has copies that the change is about. If nil, every group has.
+	concerns func(metadata.PGConfig) bool
 }
 
 // zoneJSON is what became of a volume's groups, in JSON output.
@@ -71,6 +74,9 @@ func withoutZone(zone block.Zone) zoneChange {
 		underWay: func(p *metadata.PGConfig) bool { return p.Reducing() && lacks(p) },
 		done:     func(p *metadata.PGConfig) bool { return p.Reduced() && lacks(p) },
 		may:      func(p *metadata.PGConfig) bool { return !p.Joint() && !p.Reduced() },
+		concerns: func(p metadata.PGConfig) bool {
+			return slices.ContainsFunc(p.Segments, func(s metadata.Segment) bool { return s.Zone == zone })
+		},
 	}
 }
 
@@ -142,6 +148,10 @@ func (ch zoneChange) all(ctx context.Context, c *cli.Context, m *metadata.Client
 		return err
 	}
 	out, told := zoneJSON{LeftOut: []leftOutJSON{}}, false
+	// With more than three zones some groups have no copy in the zone. If none has, the refusals say so.
+	if ch.concerns != nil && slices.ContainsFunc(pgs, ch.concerns) {
+		pgs = slices.DeleteFunc(pgs, func(p metadata.PGConfig) bool { return !ch.concerns(p) })
+	}
 	for i := range pgs {
 		if p := &pgs[i]; ch.wanted(c, p) {
 			if err := ch.change(ctx, c, m, volume, p.Index, &told); err != nil {

@@ -82,8 +82,8 @@ func (c *GatewayCalls) RenewLease(ctx context.Context, r LeaseReport) (LeaseRepl
 		Size: block.ByteCount(own.reply.GetSize()), Version: ConfigVersion(own.reply.GetVersion()), Changing: mapped(own.reply.GetChanging(), membershipFromPB), Unsaved: own.reply.GetUnsaved(), Moment: block.MomentToken(own.reply.GetMoment()),
 		Limits:  limitsFromPB(own.reply),
 		Ask:     mapped(own.reply.GetAsk(), nodeID),
-		Crowded: own.reply.GetCrowded(),
-		Access:  AccessFromPB(own.reply.GetAccess()), Keys: KeysRevision(own.reply.GetKeys()),
+		Crowded: own.reply.GetCrowded(), Misplaced: mapped(own.reply.GetMisplaced(), membershipFromPB),
+		Access: AccessFromPB(own.reply.GetAccess()), Keys: KeysRevision(own.reply.GetKeys()),
 		Wanted: own.reply.GetWanted(), Roll: rollFromPB(own.reply.GetRoll()),
 	}, nil
 }

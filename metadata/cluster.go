@@ -101,6 +101,8 @@ type VolumeStatus struct {
 	// Unopened are groups that its gateway cannot open yet. Clients are told in
 	// Problems.
 	Unopened []block.PGIndex
+	// Remedies are the commands that would help it. Clients are told in Problems.
+	Remedies Remedies
 }
 
 // GatewayGone reports whether clients may miss the volume: its gateway is gone without a goodbye.

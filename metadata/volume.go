@@ -422,6 +422,8 @@ type LeaseReply struct {
 	Limits   Limits
 	// Moment is the token of a moment that the backup is to take now; 0: none.
 	Moment block.MomentToken
+	// Misplaced are new groups that the gateway cannot open, and should have placed again (L6).
+	Misplaced []PGMembership
 	// Ask are nodes that the leader does not hear: does the gateway reach them (H7)?
 	Ask []block.NodeID
 	// Keys is the revision of the keys of an encrypted volume.

@@ -221,6 +221,7 @@ func (v *Volume) renew() error {
 	}
 	v.cfg.Pool.asked.Store(&reply.Ask)
 	v.changes.note(reply.Changing)
+	v.changes.placeAgain(reply.Misplaced)
 	return nil
 }
 

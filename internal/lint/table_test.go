@@ -168,7 +168,7 @@ var table = map[string]place{
 	"metadata/placement": {level: 2, may: []string{"internal/block", "internal/invariant", "metadata", "metadata/metadatapb", "metadata/setting", "metadata/state"},
 		pure: true, typed: true,
 		why: "where copies go is decided by the state alone"},
-	"metadata/advice": {level: 2, may: []string{"internal/block", "metadata", "metadata/placement", "metadata/setting", "metadata/state", "metadata/upkeep"},
+	"metadata/advice": {level: 2, may: []string{"internal/block", "internal/mutant", "metadata", "metadata/placement", "metadata/setting", "metadata/state", "metadata/upkeep"},
 		pure: true, typed: true,
 		why: "what to do about a status follows from the status alone"},
 	"metadata/upkeep": {level: 2, may: []string{"internal/block", "internal/mutant", "metadata"}, pure: true, typed: true,

@@ -8,7 +8,6 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/metadata/placement"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
@@ -67,30 +66,34 @@ func (l *loss) count(gone, behind, full int) {
 // startThem is what to do about copies that cannot be reached. The nodes may be up, and not be reached all the same.
 const startThem = "start the nodes that are down; if none is, the log of the volume's gateway says why it does not reach them"
 
-func (l *loss) problems(volume string) []metadata.Problem {
+func (l *loss) problems(st metadata.Status, vs metadata.VolumeStatus) []metadata.Problem {
 	var all []metadata.Problem
 	add := func(severe bool, what, do string) {
-		all = append(all, metadata.Problem{Subject: "volume " + volume, What: what, Do: do, Severe: severe})
+		all = append(all, metadata.Problem{Subject: "volume " + vs.Volume.Name, What: what, Do: do, Severe: severe})
 	}
 	if l.readsFail > 0 {
 		add(true, fmt.Sprintf("no copy of %s can be reached: reads and writes wait", block.Counted(l.readsFail, "group")), startThem)
 	}
 	if l.writesWait > 0 {
-		add(true, fmt.Sprintf("fewer than %d of %d copies of %s keep up: writes wait", l.of.Write, l.of.Copies, block.Counted(l.writesWait, "group")), startThem)
+		add(true, fmt.Sprintf("fewer than %d of %d copies of %s keep up: writes wait", l.of.Write, l.of.Copies, block.Counted(l.writesWait, "group")), unblock(st, vs))
 	}
 	if l.noRoom > 0 {
 		add(true, fmt.Sprintf("fewer than %d of %d copies of %s have room on their disks: writes of data fail with ENOSPC, reads and trims work", l.of.Write, l.of.Copies, block.Counted(l.noRoom, "group")),
 			"trim or delete data, or give the full nodes more --capacity; writes work again then")
 	}
 	if l.degraded > 0 {
-		add(false, fmt.Sprintf("%s with fewer than %d complete copies; reads and writes work", block.Counted(l.degraded, "group"), l.of.Copies), "nothing, if nodes are coming back: the copies catch up by themselves; those on nodes that are lost for good have to be replaced, unless self-repair does so (sextant node replace NODE)")
+		do := "nothing, if nodes are coming back: the copies catch up by themselves; for a node that is lost for good, see the advice for that node"
+		if command := reduce(vs); command != "" {
+			do += ". So that one more failure does not stop writes while the zone is away: " + command
+		}
+		add(false, fmt.Sprintf("%s with fewer than %d complete copies; reads and writes work", block.Counted(l.degraded, "group"), l.of.Copies), do)
 	}
 	return all
 }
 
 // reducedProblems tells of the groups that go on without a zone (R29), by zone, and what brings it back:
 // the metadata service, if it has left the zone out by itself (H28), else nobody but a person.
-func reducedProblems(vs metadata.VolumeStatus, nodes []metadata.Node) []metadata.Problem {
+func reducedProblems(st metadata.Status, vs metadata.VolumeStatus) []metadata.Problem {
 	v := vs.Volume
 	type kind struct {
 		zone   block.Zone
@@ -107,57 +110,54 @@ func reducedProblems(vs metadata.VolumeStatus, nodes []metadata.Node) []metadata
 			break
 		}
 		q := v.Quorum.Of(k.copies)
-		var do string
 		without := "zone " + string(k.zone)
 		if k.zone == "" { // copies of several zones were given up (R30), or are made anew elsewhere
 			without = "copies that are lost for good"
 		}
-		there := slices.ContainsFunc(nodes, func(n metadata.Node) bool { return n.Zone == k.zone && n.Up })
-		missing := slices.IndexFunc(nodes, func(n metadata.Node) bool { return n.Zone == k.zone && placement.Silent(n) && n.Segments > n.Departed })
-		switch {
-		case k.own && there && missing >= 0:
-			do = fmt.Sprintf("nodes of the zone are back: its copies are taken back when those of node %s are there, too; if it is lost for good: sextant node replace %s", nodes[missing].ID, nodes[missing].ID)
-		case k.own && (there || k.zone == ""):
-			do = takenBack(vs, k.zone)
-		case k.own:
-			do = "bring the zone back: it is taken back when it was there for 5 minutes; if it is gone for good: sextant node replace --zone " + string(k.zone)
-		case k.zone == "":
-			do = fmt.Sprintf("replace those (sextant node replace NODE), then sextant pg restore %s --all", v.Name)
-		case there:
-			do = fmt.Sprintf("sextant pg restore %s --all: nodes of the zone are up, and their copies catch up; those on nodes that are lost for good have to be replaced before (sextant node replace NODE)", v.Name)
-		default:
-			do = fmt.Sprintf("when the zone is back: sextant pg restore %s --all; copies on nodes that are lost for good have to be replaced before (sextant node replace NODE)", v.Name)
-		}
 		if !k.own {
-			without += ", as was asked for"
+			without += ", until an operator restores all copies"
 		}
 		all = append(all, metadata.Problem{
 			Subject: "volume " + v.Name,
 			What:    fmt.Sprintf("%s without %s: %d of %d copies take each write", goOn(n), without, q.Write, q.Copies),
-			Do:      do,
+			Do:      restoreAdvice(st, vs, k.zone, k.own),
 		})
 	}
 	slices.SortFunc(all, func(a, b metadata.Problem) int { return strings.Compare(a.What, b.What) })
 	return all
 }
 
-// takenBack is what to do when the copies that groups have left out without a person are there again. The metadata
-// service takes them back after five minutes, if the group is open and has a read quorum of its other copies (H28).
-func takenBack(vs metadata.VolumeStatus, zone block.Zone) string {
-	do := "nothing: copies are there again, and are taken back soon"
-	lost, behind, full := groupsByLoss(vs)
-	for _, r := range vs.Reduced {
-		l := loss{of: vs.Volume.Quorum.Of(r.Copies)}
-		l.count(lost[r.PG], behind[r.PG], full[r.PG])
-		switch {
-		case !r.Own || r.Zone != zone:
-		case slices.Contains(vs.Unopened, r.PG) || l.of.Copies-lost[r.PG] < l.of.Read:
-			return "copies are there again, but too few of the others are left to take them back: start the nodes that are down"
-		case l.writesWait > 0:
-			do = fmt.Sprintf("copies are there again, and writes wait for them: they are taken back after five minutes, or now with sextant pg restore %s --all", vs.Volume.Name)
-		}
+// restoreAdvice is the next step towards using all copies again, for groups that go on without a zone. If own, the
+// metadata service takes the last step itself (L10).
+func restoreAdvice(st metadata.Status, vs metadata.VolumeStatus, zone block.Zone, own bool) string {
+	r, restore := &vs.Remedies, "sextant pg restore "+vs.Volume.Name+" --all"
+	then := "; this line then shows how to restore the groups"
+	if own {
+		then = "; they are taken back as soon as they are usable"
 	}
-	return do
+	pending := slices.DeleteFunc(nodesOf(st, r.LeftOut), func(n metadata.Node) bool { return n.GivenUp })
+	var ids []block.NodeID
+	for _, n := range pending {
+		ids = append(ids, n.ID)
+	}
+	zoneLost := zone != "" && !slices.ContainsFunc(st.Nodes, func(n metadata.Node) bool { return n.Zone == zone && n.Usable() })
+	switch {
+	case len(ids) > 0 && zoneLost:
+		return "bring the zone back with its copies" + then + "; " + replaceZone(st, zone, ids)
+	case len(ids) > 0:
+		return fmt.Sprintf("bring back the copies on %s%s; if they are lost for good: %s", join(ids, ", "), then, replaceNodes(st, ids...))
+	case len(r.LeftOut) > 0:
+		return "wait until the copies of " + join(r.LeftOut, ", ") + " are on other nodes" + then
+	case !r.Restore && r.Blocked+len(vs.Unopened) > 0:
+		return "the copies are there again, but too few of the others are left to take them back: start the nodes that are down"
+	case !r.Restore:
+		return "wait some seconds: the volume is being opened, or the metadata service has a new leader"
+	case !own:
+		return "the copies are on usable nodes, and catch up when you run: " + restore
+	case st.RepairPaused > 0:
+		return "repair is paused; to take the copies back now: " + restore
+	}
+	return "nothing: copies are there again, and are taken back when they have room and have caught up"
 }
 
 // waitingChanges tells of changes that nobody carries out yet, for none has the volume open. They

@@ -44,13 +44,15 @@ func problems(st metadata.Status, young bool) []metadata.Problem {
 	}
 	all = append(all, memberProblems(st)...)
 	for _, n := range st.Nodes {
-		all = append(all, nodeProblems(n, keep(st, n), room(st, n), itself(st, n))...)
+		all = append(all, nodeProblems(st, n)...)
+		all = append(all, unreachable(st, n)...)
 		all = append(all, unsureProblems(n)...)
 	}
 	for _, v := range st.Volumes {
-		all = append(all, volumeProblems(v, young)...)
+		all = append(all, volumeProblems(st, v, young)...)
+		all = append(all, blockedProblems(st, v)...)
 		all = append(all, upkeep.Problems(v.Volume)...)
-		all = append(all, reducedProblems(v, st.Nodes)...)
+		all = append(all, reducedProblems(st, v)...)
 		all = append(all, waitingChanges(v, st.Level)...)
 		all = append(all, leftAlone(v)...)
 		all = append(all, formerGateway(v, st.BackedUp)...)
@@ -128,7 +130,7 @@ func deadZonesAndNodes(st metadata.Status) []metadata.Problem {
 // reduceAdvice is for a zone that is away, unless groups go on without it already.
 func reduceAdvice(st metadata.Status, zone block.Zone) string {
 	if slices.ContainsFunc(st.Nodes, func(n metadata.Node) bool { return n.Zone == zone && st.Needed[n.ID] }) {
-		return "; its copies are needed: some groups have too few others"
+		return "; some groups have too few other copies: see the advice for their volumes"
 	}
 	for _, v := range st.Volumes {
 		if slices.ContainsFunc(v.Reduced, func(r metadata.ReducedPG) bool { return r.Zone == zone }) {
@@ -138,13 +140,12 @@ func reduceAdvice(st metadata.Status, zone block.Zone) string {
 	if after := st.Settings.Time(setting.ZoneReduceAfter); after > 0 && st.Level >= state.RepairLevel {
 		return fmt.Sprintf("; after %s volumes in use go on without it, so that one more failure does not stop writes", setting.Seconds.Text(st.Settings.Of(setting.ZoneReduceAfter)))
 	}
-	return "; if that takes long, let the others go on without it, so that one more failure does not stop writes: sextant pg reduce VOLUME --all --zone " + string(zone)
+	return ""
 }
 
-// nodeProblems tells of one node. If its disk has failed, keep is why its copies should
-// not be given up, or empty, and itself when they are made anew without a person. If it is too full, room is what becomes
-// of its copies, or empty.
-func nodeProblems(n metadata.Node, keep, room, itself string) []metadata.Problem {
+// nodeProblems tells of one node.
+func nodeProblems(st metadata.Status, n metadata.Node) []metadata.Problem {
+	room := room(st, n)
 	var all []metadata.Problem
 	add := func(severe bool, what, do string) {
 		all = append(all, metadata.Problem{Subject: "node " + string(n.ID), What: what, Do: do, Severe: severe})
@@ -158,11 +159,7 @@ func nodeProblems(n metadata.Node, keep, room, itself string) []metadata.Problem
 	}
 	switch {
 	case n.Health.Failed != "":
-		do := fmt.Sprintf("replace the disk: start an empty folder under a new node id in zone %s, do not start this one again, and have its copies made anew (sextant node replace %s)%s; its volumes go on with the others meanwhile", n.Zone, n.ID, itself)
-		if keep != "" {
-			do = keep + "; find the cause, and start the daemon again on its folder: what it lacks it takes from the others"
-		}
-		add(true, fmt.Sprintf("its disk %v, folder %s, has failed and is used no more: %s", n.Disk, n.Health.Folder, n.Health.Failed), do)
+		add(true, fmt.Sprintf("its disk %v, folder %s, has failed and is used no more: %s", n.Disk, n.Health.Folder, n.Health.Failed), failedDisk(st, n))
 	case n.Health.Fullness >= metadata.NoNewSegments && crowded(n.Health) > percent:
 		what := "and takes no new segments"
 		if n.Health.Fullness >= metadata.DiskFull {
@@ -192,7 +189,7 @@ func crowded(h metadata.DiskHealth) int {
 	return int(h.IndexBytes / (h.IndexLimit / 100))
 }
 
-func volumeProblems(vs metadata.VolumeStatus, young bool) []metadata.Problem {
+func volumeProblems(st metadata.Status, vs metadata.VolumeStatus, young bool) []metadata.Problem {
 	var all []metadata.Problem
 	v := vs.Volume
 	add := func(severe bool, what, do string) {
@@ -216,10 +213,10 @@ func volumeProblems(vs metadata.VolumeStatus, young bool) []metadata.Problem {
 	unopened := slices.DeleteFunc(slices.Clone(vs.Unopened), func(i block.PGIndex) bool { return slices.Contains(vs.Stuck, i) })
 	if len(unopened) > 0 {
 		add(true, fmt.Sprintf("%s cannot be opened, group %d for one: reads and writes there wait for copies that have all that was acknowledged", block.Counted(len(unopened), "group"), unopened[0]),
-			fmt.Sprintf("start the nodes that are down; if some are lost for good, go on with the copies that are left: sextant pg trust %s --all --lost NODE,…", v.Name))
+			unblock(st, vs))
 	}
 	for _, l := range losses(vs) {
-		all = append(all, l.problems(v.Name)...)
+		all = append(all, l.problems(st, vs)...)
 	}
 	if vs.Counters[metadata.CounterOriginFails] > 0 {
 		add(true, "lacks some of its data still, and the backup that it was made from does not give it: reads there fail",
@@ -270,7 +267,7 @@ func placements(st metadata.Status) []metadata.Problem {
 		if len(listed) > namedMax {
 			listed = append(slices.Clone(listed[:namedMax]), fmt.Sprintf("%d more", len(listed)-namedMax))
 		}
-		if p, ok := placementProblem(st.Nodes, q, strings.Join(listed, ", ")); ok {
+		if p, ok := placementProblem(st, q, strings.Join(listed, ", ")); ok {
 			all = append(all, p)
 		}
 	}
@@ -285,7 +282,8 @@ func placesMore(v metadata.Volume) bool {
 
 // placementProblem tells what a new group of volumes with such a quorum would
 // suffer from, if anything.
-func placementProblem(nodes []metadata.Node, q metadata.Quorum, volumes string) (metadata.Problem, bool) {
+func placementProblem(st metadata.Status, q metadata.Quorum, volumes string) (metadata.Problem, bool) {
+	nodes := st.Nodes
 	chosen, err := placement.Choose(nodes, q)
 	if err != nil {
 		kind, what, todo := placement.Shortage(nodes, q)
@@ -293,9 +291,12 @@ func placementProblem(nodes []metadata.Node, q metadata.Quorum, volumes string) 
 		if kind == block.NoSpace {
 			happen = "fail with ENOSPC"
 		}
+		if repairs(st) {
+			todo = beside(nodes, q) + todo
+		}
 		return metadata.Problem{
 			Subject: "placement", What: "first writes to new groups of " + volumes + " " + happen + ": " + what,
-			Do: beside(nodes, q) + todo + "; they go on by themselves then", Severe: true,
+			Do: todo + "; they go on by themselves then", Severe: true,
 		}, true
 	}
 	var silent []string
@@ -309,7 +310,7 @@ func placementProblem(nodes []metadata.Node, q metadata.Quorum, volumes string) 
 	}
 	return metadata.Problem{
 		Subject: "placement",
-		What: fmt.Sprintf("new groups of %s are placed with copies on nodes that are down or whose disks have failed: %s; they begin with %d of %d copies",
+		What: fmt.Sprintf("new groups of %s are placed with copies on nodes that are down, unreachable or have failed disks: %s; they begin with %d of %d copies",
 			volumes, strings.Join(silent, ", "), q.Copies-len(silent), q.Copies),
 		Do: "start the nodes: the copies are made and catch up by themselves; for a node that is lost for good, add another in its zone",
 	}, true

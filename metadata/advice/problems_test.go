@@ -60,7 +60,7 @@ func TestProblems(t *testing.T) {
 		want  []string
 	}{
 		"nothing":  {func(*metadata.Status) {}, false, nil},
-		"one node": {func(st *metadata.Status) { down(st, "a1") }, false, []string{"placement: new groups of v are placed with copies on nodes that are down or whose disks have failed: a1; they begin with 5 of 6", "node a1: is down: nothing heard for 7s"}},
+		"one node": {func(st *metadata.Status) { down(st, "a1") }, false, []string{"placement: new groups of v are placed with copies on nodes that are down, unreachable or have failed disks: a1; they begin with 5 of 6", "node a1: is down: nothing heard for 7s"}},
 		"one node, another is there": {func(st *metadata.Status) {
 			down(st, "a1")
 			st.Nodes = append(st.Nodes, st.Nodes[1])
@@ -95,7 +95,7 @@ func TestProblems(t *testing.T) {
 			st.Nodes[0].Revoked = true
 			st.Nodes[1].Revoked = true // its key was stolen, and it has another one
 		}, false, []string{"node a1: is down: nothing heard for 7s, and its certificate was revoked; it has 0 segments"}},
-		"a zone": {func(st *metadata.Status) { down(st, "b1", "b2") }, false, []string{"!zone b: all 2 nodes are down", "placement: new groups of v are placed with copies on nodes that are down or whose disks have failed: b1, b2; they begin with 4 of 6"}},
+		"a zone": {func(st *metadata.Status) { down(st, "b1", "b2") }, false, []string{"!zone b: all 2 nodes are down", "placement: new groups of v are placed with copies on nodes that are down, unreachable or have failed disks: b1, b2; they begin with 4 of 6"}},
 		"a zone and a node": {func(st *metadata.Status) { down(st, "a2", "b1", "b2") }, false,
 			[]string{"!zone b: all 2 nodes are down", "node a2: is down", "!placement: first writes to new groups of v wait: 6 copies need"}},
 		"a zone that was left out without a person": {func(st *metadata.Status) {
@@ -202,7 +202,7 @@ func TestProblems(t *testing.T) {
 		"a zone was given up": {func(st *metadata.Status) {
 			down(st, "b1", "b2")
 			st.Volumes[0].Reduced = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4}, {PG: 4, Zone: "b", Copies: 4}}
-		}, false, []string{"!zone b: all 2 nodes are down", "placement: new groups of v", "volume v: 2 groups go on without zone b, as was asked for: 3 of 4 copies take each write"}},
+		}, false, []string{"!zone b: all 2 nodes are down", "placement: new groups of v", "volume v: 2 groups go on without zone b, until an operator restores all copies: 3 of 4 copies take each write"}},
 		"one more is lost": {func(st *metadata.Status) {
 			st.Volumes[0] = volumeStatus(append(ill(1, metadata.Unreachable, 1), ill(2, metadata.Unreachable, 1)...)...)
 			st.Volumes[0].Reduced = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4}}
@@ -338,23 +338,15 @@ func TestProblemsAdvice(t *testing.T) {
 		t.Errorf("a node whose copies are needed: %s", got)
 	}
 	st.Needed = nil
-	zone := st.Nodes[0].Zone
-	for i := range st.Nodes {
-		st.Nodes[i].Up = st.Nodes[i].Zone != zone
+	st.Volumes[0] = volumeStatus(ill(0, metadata.Unreachable, 2)...)
+	if strings.Contains(advice(st), "sextant pg reduce") {
+		t.Errorf("no zone can be dropped: %s", advice(st))
 	}
-	if !strings.Contains(advice(st), "sextant pg reduce") {
+	st.Volumes[0].Remedies.Reduce = []block.Zone{"a"}
+	if !strings.Contains(advice(st), "sextant pg reduce v --all --zone a") {
 		t.Errorf("nothing is said of a lost zone: %s", advice(st))
 	}
-	st.Needed = map[block.NodeID]bool{st.Nodes[0].ID: true}
-	if strings.Contains(advice(st), "sextant pg reduce") {
-		t.Error("a zone is to be given up whose copies are needed")
-	}
-	st.Needed = nil
-	st.Volumes[0].Reduced = []metadata.ReducedPG{{Zone: zone, Copies: 4}}
-	if strings.Contains(advice(st), "sextant pg reduce") {
-		t.Error("what was done is advised")
-	}
-	st = metadata.Status{Nodes: healthyNodes(), Volumes: []metadata.VolumeStatus{volumeStatus()}}
+	st = metadata.Status{Level: state.Version, Nodes: healthyNodes(), Volumes: []metadata.VolumeStatus{volumeStatus()}}
 	for i := range st.Nodes {
 		st.Nodes[i].Used = st.Nodes[i].Capacity
 	}
@@ -459,7 +451,8 @@ func TestRebalanceWhereItHelps(t *testing.T) {
 
 // TestFailedDiskIsReplacedByItself: a person who reads that may go on sleeping.
 func TestFailedDiskIsReplacedByItself(t *testing.T) {
-	st := metadata.Status{Nodes: healthyNodes(), Repairs: []metadata.Repair{{Node: "a1", Kept: true, In: 19 * time.Minute}}}
+	st := metadata.Status{Level: state.Version, Nodes: healthyNodes(), Repairs: []metadata.Repair{{Node: "a1", Kept: true, In: 19 * time.Minute}}}
+	st.Nodes[0].Segments = 1
 	st.Nodes[0].Health.Failed = "input/output error"
 	for given, want := range map[bool]string{false: "(sextant node replace a1), which begins by itself in 19m0s;", true: "(sextant node replace a1), which has begun;"} {
 		st.Nodes[0].GivenUp = given
@@ -488,12 +481,15 @@ func TestFullDisksAdvice(t *testing.T) {
 // TestZoneIsBackButForANode: its copies are not taken back before that is, so somebody has to see to it.
 func TestZoneIsBackButForANode(t *testing.T) {
 	for missing, do := range map[string]string{"b1": "sextant node replace b1", "": "nothing: copies are there again"} {
-		st := metadata.Status{Nodes: healthyNodes(), Volumes: []metadata.VolumeStatus{volumeStatus()}}
+		st := metadata.Status{Level: state.Version, Nodes: healthyNodes(), Volumes: []metadata.VolumeStatus{volumeStatus()}}
+		if st.Volumes[0].Remedies.Restore = missing == ""; missing != "" {
+			st.Volumes[0].Remedies.LeftOut = []block.NodeID{block.NodeID(missing)}
+		}
 		for i := range st.Nodes {
 			st.Nodes[i].Segments, st.Nodes[i].Up = 1, string(st.Nodes[i].ID) != missing
 		}
 		st.Volumes[0].Reduced = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4, Own: true}}
-		if ps := reducedProblems(st.Volumes[0], st.Nodes); len(ps) != 1 || !strings.Contains(ps[0].Do, do) {
+		if ps := reducedProblems(st, st.Volumes[0]); len(ps) != 1 || !strings.Contains(ps[0].Do, do) {
 			t.Errorf("%q is missing, and what to do is %+v", missing, ps)
 		}
 	}
@@ -502,28 +498,35 @@ func TestZoneIsBackButForANode(t *testing.T) {
 // TestZoneIsBackAndOthersAreLost: nobody is told to do nothing while writes wait.
 func TestZoneIsBackAndOthersAreLost(t *testing.T) {
 	for _, c := range []struct {
-		lost, behind []block.NodeID
-		unopened     []block.PGIndex
-		do           string
+		lost     int
+		unopened []block.PGIndex
+		remedies metadata.Remedies
+		do       string
 	}{
-		{[]block.NodeID{"a1"}, nil, nil, "nothing: "},
-		{[]block.NodeID{"a1", "c1"}, nil, nil, "now with sextant pg restore v --all"},
-		{[]block.NodeID{"a1"}, []block.NodeID{"c1"}, nil, "now with sextant pg restore v --all"},
-		{[]block.NodeID{"a1", "c1"}, nil, []block.PGIndex{1}, "too few of the others"},
-		{[]block.NodeID{"a1", "a2", "c1"}, nil, nil, "too few of the others"},
+		{1, nil, metadata.Remedies{Restore: true}, "nothing: "},
+		{2, nil, metadata.Remedies{Restore: true, Blocked: 1}, "sextant pg restore v --all"},
+		{2, []block.PGIndex{1}, metadata.Remedies{Blocked: 1}, "too few of the others"},
+		{3, nil, metadata.Remedies{Blocked: 1}, "too few of the others"},
 	} {
-		vs := volumeStatus()
-		vs.Reduced, vs.Unopened = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4, Own: true}}, c.unopened
-		for i, node := range slices.Concat(c.lost, c.behind) {
-			h := metadata.SegmentHealth{PG: 1, Node: node, State: metadata.Unreachable}
-			if i >= len(c.lost) {
-				h.State = metadata.Lagging
-			}
-			h.Segment[0] = byte(1 + i)
-			vs.Unhealthy = append(vs.Unhealthy, h)
+		vs := volumeStatus(ill(1, metadata.Unreachable, c.lost)...)
+		vs.Reduced, vs.Unopened, vs.Remedies = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4, Own: true}}, c.unopened, c.remedies
+		ps := Problems(metadata.Status{Nodes: healthyNodes(), Volumes: []metadata.VolumeStatus{vs}}, false)
+		if !slices.ContainsFunc(ps, func(p metadata.Problem) bool { return strings.Contains(p.Do, c.do) }) {
+			t.Errorf("%+v: what to do is %+v", c, ps)
 		}
-		if ps := reducedProblems(vs, healthyNodes()); len(ps) != 1 || !strings.Contains(ps[0].Do, c.do) {
-			t.Errorf("%v are lost, %v lag, groups %v are closed, and what to do is %+v", c.lost, c.behind, c.unopened, ps)
+	}
+}
+
+// TestL9NoRefusedAdviceDuringAnUpgrade: until it is finished the cluster lacks the commands of self-repair.
+func TestL9NoRefusedAdviceDuringAnUpgrade(t *testing.T) {
+	vs := volumeStatus(ill(0, metadata.Unreachable, 2)...)
+	vs.Reduced, vs.Remedies.LeftOut = []metadata.ReducedPG{{PG: 1, Zone: "b", Copies: 4}}, []block.NodeID{"b1", "b2"}
+	st := metadata.Status{Level: state.FirstLevel, Nodes: healthyNodes(), Volumes: []metadata.VolumeStatus{vs}}
+	st.Nodes[0].Health.Failed = "input/output error"
+	st.Nodes[2].Up, st.Nodes[3].Up, st.Nodes[4].Up, st.Nodes[4].Silent = false, false, false, time.Hour
+	for _, p := range Problems(st, false) {
+		if strings.Contains(p.Do, "node replace") {
+			t.Errorf("%s: %s", line(p), p.Do)
 		}
 	}
 }

@@ -46,7 +46,10 @@ func givenUp(st metadata.Status, n metadata.Node) metadata.Problem {
 // lossAdvice is for a node that is down, and may be lost for good: what happens by itself, or why
 // not, and what a person can do.
 func lossAdvice(st metadata.Status, n metadata.Node) string {
-	lost := "; if it is lost for good: sextant node replace " + string(n.ID)
+	lost := "; if it is lost for good: " + replaceNodes(st, n.ID)
+	if st.Needed[n.ID] {
+		lost = ""
+	}
 	r, off := repairOf(st, n.ID), ""
 	if st.Settings.Of(setting.RepairAfter) == 0 {
 		off = "; nothing is copied without a person, for the setting repair-after is off"
@@ -55,7 +58,7 @@ func lossAdvice(st metadata.Status, n metadata.Node) string {
 	case r != nil && r.Kept && r.Why != "" && off == "":
 		return "; its copies are not made anew: " + r.Why + lost
 	case r != nil && r.Kept && r.In > 0:
-		return fmt.Sprintf("; else its copies are made anew on other nodes in %v; if that is planned: sextant node maintenance %s", r.In.Round(time.Second), n.ID)
+		return fmt.Sprintf("; else its copies are made anew on other nodes in %v%s", r.In.Round(time.Second), planned(st, n))
 	case n.Silent < st.Settings.Time(setting.LostAfter):
 		return off
 	case why != "":

@@ -157,6 +157,7 @@ func (n *Node) status() metadata.Status {
 	})
 	st.Needed = n.needed(st.Nodes, st.Volumes)
 	n.judge(&st, missing, false)
+	n.remedies(&st)
 	st.Gateways = n.gateways()
 	st.Problems, st.Warnings = advice.Problems(st, n.soft.young()), advice.Warnings(st)
 	shorten(st.Volumes) // problems are found in the whole

@@ -209,7 +209,7 @@ func (s *forGateways) renew(t term, req *pb.RenewLeaseRequest) (*pb.RenewLeaseRe
 	s.soft.wentBack(r.WentBack)
 	reply := &pb.RenewLeaseReply{Wanted: wanted, Size: uint64(v.Geometry.Size), Version: uint64(v.Version), Unsaved: v.Unsaved, Moment: s.soft.wanted(v.ID), Iops: uint64(v.Limits.IOPS), Bandwidth: uint64(v.Limits.Bandwidth)}
 	reply.Ask = names(s.overseer.askGateway(r.Gateway, r.Reached))
-	reply.Crowded = s.crowded(v)
+	reply.Crowded, reply.Misplaced = s.crowded(v), s.misplaced(&v, r.Lacking)
 	if r.Access != nil && *r.Access != v.Access.Last() {
 		reply.Access, reply.Roll = metadata.AccessToPB(v.Access), s.roll(v, attached)
 	}

@@ -20,8 +20,12 @@ func (s *forGateways) EnsurePG(ctx context.Context, req *pb.EnsurePGRequest) (*p
 	if _, err := s.verify(ctx); err != nil {
 		return nil, err
 	}
+	place := func() (metadata.PGConfig, error) { return s.ensureOnce(ctx, id, epoch, index) }
+	if req.GetAbandons() != 0 {
+		place = func() (metadata.PGConfig, error) { return s.placeAgain(ctx, id, req) }
+	}
 	for range overtakenMax {
-		pg, err := s.ensureOnce(ctx, id, epoch, index)
+		pg, err := place()
 		if err == nil {
 			return metadata.PGPageToPB(metadata.PGPage{Epoch: epoch, PGs: []metadata.PGConfig{pg}}), nil
 		}

@@ -28,6 +28,7 @@ type overseer struct {
 		watch    *steward.Watch // of the present term of leading
 		findings []metadata.Repair
 		balance  metadata.Balance
+		crowded  []block.NodeID
 		keepers  keepers
 	}
 }
@@ -36,7 +37,8 @@ type overseer struct {
 func (o *overseer) begin() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.mu.watch, o.mu.findings, o.mu.balance, o.mu.keepers = &steward.Watch{Pause: o.pause}, nil, metadata.Balance{}, keepers{}
+	o.mu.watch, o.mu.findings, o.mu.balance, o.mu.keepers = &steward.Watch{Pause: o.pause, Usage: o.usage}, nil, metadata.Balance{}, keepers{}
+	o.mu.crowded = nil
 }
 
 // pause lets others go on while the steward looks at everything: gateways that renew their leases, daemons, commands.
@@ -80,7 +82,7 @@ func (o *overseer) plan() (p steward.Plan) {
 	if o.mu.watch != watch { // another term has begun, to which this one has nothing to say
 		return steward.Plan{}
 	}
-	o.mu.findings, o.mu.balance = p.Findings, p.Balance
+	o.mu.findings, o.mu.balance, o.mu.crowded = p.Findings, p.Balance, p.Crowded
 	p.Idle = append(append(p.Idle, strays(volumes)...), o.n.doubts(nodes, volumes)...)
 	o.mu.keepers.look(p, nodes, o.now())
 	return p
@@ -106,6 +108,13 @@ func (o *overseer) carryOut(ctx context.Context, p steward.Plan) {
 			Group: quoting(b.Volume, b.PG), Leaving: metadata.IDToPB(b.Leaving), Own: true, Moves: b.Moves,
 			Joining: &pb.PlacedSegment{Id: metadata.IDToPB(metadata.NewSegmentID()), Node: string(b.To)},
 		}}})
+	}
+	for i := range p.Rebuild {
+		b := &p.Rebuild[i]
+		o.propose(ctx, &pb.Command{
+			Event: done("volume "+b.Volume.Name, "a stale copy of group %v on a full disk is rebuilt in place", b.PG.Index),
+			Body:  &pb.Command_RebuildCopy{RebuildCopy: &pb.RebuildCopy{Group: quoting(b.Volume, b.PG), Segment: metadata.IDToPB(b.Segment)}},
+		})
 	}
 	if p.Balanced {
 		o.balanced(ctx, p.Balance.Within)
@@ -154,6 +163,24 @@ func (o *overseer) found() ([]metadata.Repair, metadata.Balance) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.mu.findings), o.mu.balance
+}
+
+// crowded returns the disks that the last round could not relieve.
+func (o *overseer) crowded() []block.NodeID {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.mu.crowded
+}
+
+// usage is a steward.Usage.
+func (o *overseer) usage(v block.VolumeID, id block.NodeID) (bytes block.ByteCount, copies int) {
+	s := o.n.soft
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if u := s.mu.held.nodes[id]; u != nil {
+		return u.of[v].bytes, u.of[v].copies
+	}
+	return 0, 0
 }
 
 // askNode gives the nodes that a segment daemon is to be asked about: those of other zones.

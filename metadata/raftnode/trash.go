@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -11,6 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/metadata/placement"
 	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/metadata/state"
+	"github.com/sextantdisk/sextant/metadata/steward"
 	"github.com/sextantdisk/sextant/metadata/upkeep"
 )
 
@@ -22,30 +24,32 @@ func (d *duties) tendTrash(ctx context.Context) {
 	every(ctx, trashEvery, func() { d.emptyTrash(ctx) })
 }
 
-// emptyTrash deletes for good what nobody can have back any more (rule H24). It reports whether disks
-// that are full get room by that, or are getting some.
-func (d *duties) emptyTrash(ctx context.Context) (makesRoom bool) {
-	var goes []upkeep.Farewell
-	nodes := d.nodes(false)
+// emptyTrash destroys the deleted volumes whose time is over, and one whose space is needed (H24, L9). wanted are
+// quorums for which a caller needs a new group now. It reports whether full disks are about to get room.
+func (d *duties) emptyTrash(ctx context.Context, wanted ...metadata.Quorum) (makesRoom bool) {
+	t := steward.Trash{Nodes: d.nodes(false), Usage: d.overseer.usage, Quorums: wanted, Crowded: d.overseer.crowded()}
+	var others int
 	d.fsm.view(func(s *state.State) {
-		trash, others := s.Trash()
-		for i := range trash {
-			if mutant.On(mutant.TrashByWallClock) {
-				trash[i].Trash -= d.overseer.now()
+		t.Volumes, others = s.Trash()
+		for _, node := range t.Nodes {
+			if placement.Full(node) && len(s.Doomed(node.ID, 1)) > 0 {
+				t.Dropping = append(t.Dropping, node.ID)
 			}
 		}
-		var full []block.NodeID
-		for _, node := range nodes {
-			switch {
-			case !node.Up || node.Health.Failed != "" || !placement.Full(node):
-			case len(s.Doomed(node.ID, 1)) > 0:
-				makesRoom = true
-			default:
-				full = append(full, node.ID)
-			}
-		}
-		goes = upkeep.Farewells(trash, others, full, s.Has)
 	})
+	for i := range t.Volumes {
+		if mutant.On(mutant.TrashByWallClock) {
+			t.Volumes[i].Trash -= d.overseer.now()
+		}
+	}
+	goes := upkeep.Farewells(t.Volumes, others, nil, nil)
+	if len(goes) == 0 && len(t.Volumes) > 0 && slices.ContainsFunc(t.Nodes, placement.Full) && d.heardAll(t.Nodes) {
+		t.Quorums = append(t.Quorums, d.growingQuorums()...)
+		if p, ok := t.Purge(); ok {
+			goes = append(goes, upkeep.Farewell(p))
+		}
+	}
+	makesRoom = t.RoomComes()
 	for _, f := range goes {
 		if err := d.destroy(ctx, f.Volume, f.Why); err != nil {
 			if ctx.Err() == nil {
@@ -58,10 +62,25 @@ func (d *duties) emptyTrash(ctx context.Context) (makesRoom bool) {
 	return makesRoom
 }
 
+// heardAll reports whether every node that may have room has had the time to report to this leader.
+func (k *knowledge) heardAll(nodes []metadata.Node) bool {
+	return !k.soft.young() || !slices.ContainsFunc(nodes, func(n metadata.Node) bool { return !n.Heard })
+}
+
+// growingQuorums returns the quorums of the volumes that will need new groups.
+func (k *knowledge) growingQuorums() (all []metadata.Quorum) {
+	for _, v := range k.volumes() {
+		if !v.Deleting && (uint64(v.PGs) < v.Geometry.PGs() || v.Grows()) && !slices.Contains(all, v.Quorum) {
+			all = append(all, v.Quorum)
+		}
+	}
+	return all
+}
+
 // roomComes reports whether who found all disks full is to look again: deleted volumes make room, or
 // the last of them has done so since that look.
 func (d *duties) roomComes(ctx context.Context, q metadata.Quorum) bool {
-	if d.emptyTrash(ctx) {
+	if d.emptyTrash(ctx, q) {
 		return true
 	}
 	_, err := placement.Choose(d.nodes(true), q)

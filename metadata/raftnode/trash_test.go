@@ -62,7 +62,7 @@ func TestH24KeeperOpensWhatWasDeleted(t *testing.T) {
 	}
 }
 
-// TestH24DisksNeedTheRoom: the volume that was deleted first goes when a disk takes no new groups any
+// TestH24DisksNeedTheRoom: the volume that was deleted first goes when no new group can be placed any
 // more, and the next one only if that was not enough. Who wants a new group waits for it.
 func TestH24DisksNeedTheRoom(t *testing.T) {
 	_, _, c := leased(t)
@@ -78,7 +78,10 @@ func TestH24DisksNeedTheRoom(t *testing.T) {
 	}
 	beat := func() {
 		for _, d := range daemons {
-			r := d.beat(func(h *metadata.Heartbeat) { h.Used = used[d] })
+			r := d.beat(func(h *metadata.Heartbeat) {
+				h.Used, h.Live, h.AllUses = used[d], used[d], true
+				h.Uses = []metadata.VolumeUse{{Volume: first.ID, Copies: 1, Bytes: block.TiB / 4}, {Volume: second.ID, Copies: 1, Bytes: block.TiB / 4}}
+			})
 			if len(r.Drop) > 0 {
 				dropped, used[d] = append(dropped, r.Drop...), block.TiB/2
 				d.beat(func(h *metadata.Heartbeat) { h.Used, h.Dropped = used[d], r.Drop })

@@ -201,6 +201,10 @@ func (vs *volumes) dispatchGroup(c *pb.Command) Result {
 		return changeGroup(vs, b.FinishChange, (*Volume).finishChange)
 	case *pb.Command_CancelChange:
 		return changeGroup(vs, b.CancelChange, func(v *Volume, b *pb.CancelChange) Result { return v.cancelChange(b, c.GetVersion() >= versionCancel) })
+	case *pb.Command_PlaceAgain:
+		return changeGroup(vs, b.PlaceAgain, (*Volume).placeAgain)
+	case *pb.Command_RebuildCopy:
+		return changeGroup(vs, b.RebuildCopy, (*Volume).rebuildCopy)
 	case *pb.Command_BeginReduce:
 		return changeGroup(vs, b.BeginReduce, (*Volume).beginReduce)
 	case *pb.Command_BeginRestore:

@@ -50,6 +50,7 @@ import (
 //	7: the list of gateways: the command SetGateways; SnapshotRecord.gateways.
 //	   Revocations: the command ConfirmAccess; Attachment.caller and NoteAttachedRequest.access.
 //	   ChangeAccess sets Access.epoch only if it removes a right, and prunes VolumeRecord.attached.
+//	   Copies that are replaced in one step: the commands PlaceAgain and RebuildCopy.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is

@@ -99,6 +99,8 @@ func (r *round) cancels(v *Volume, pg *metadata.PGConfig, idle time.Duration) bo
 		return old&^next&^o.usable == 0 && o.writes(old) // the zone is back
 	case pg.Restoring():
 		return stuck && o.writes(old)
+	case o.reported && !o.writes(old) && next&^old&o.usable == 0:
+		return true // it cannot finish, and keeps the group from dropping a zone
 	}
 	return r.needless(v, pg) || o.writes(old) && r.changesTarget(v, pg, stuck)
 }

@@ -157,6 +157,7 @@ func (c *cluster) nodes() []metadata.Node {
 		}
 		if c.other != nil {
 			n.Used = c.other[n.ID] + block.ByteCount(n.Segments)*c.each
+			n.Live = n.Used
 			n.Health.IndexLimit, n.Health.IndexBytes = 100*block.GiB, block.ByteCount(c.on(n.ID)*c.memory)*block.GiB
 			if n.Health.IndexBytes >= 75*block.GiB {
 				n.Health.Fullness = metadata.NoNewSegments

@@ -44,7 +44,7 @@ func fitsBelow(to *disk, has, upTo block.ByteCount) bool {
 func (r *round) makeRoom() {
 	var over []*metadata.Node
 	for i := range r.nodes {
-		if n := &r.nodes[i]; n.State == metadata.NodeActive && !r.w.of(n.ID).trouble && n.Copies() > 0 && full(n) >= tooFull {
+		if n := &r.nodes[i]; n.State == metadata.NodeActive && !r.w.of(n.ID).trouble && n.Copies() > 0 && (full(n) >= tooFull || n.Health.Fullness >= metadata.NearlyFull) {
 			over = append(over, n)
 		}
 	}
@@ -57,7 +57,7 @@ func (r *round) makeRoom() {
 			disks: r.disks(), lame: true,
 			gives: func(d *disk) bool {
 				stays := 1 - min(1, float64(d.Goes)/float64(max(d.node.Used, 1)))
-				return full(d.node)*stays >= tooFull
+				return fill(d.node)*stays >= tooFull
 			},
 			gets: func(to *disk) bool { return hasRoom(to, 0) },
 			fits: func(_, to *disk, has block.ByteCount) bool { return hasRoom(to, has) },
@@ -69,10 +69,17 @@ func (r *round) makeRoom() {
 		case f.Moving > 0:
 		case s == nil:
 			f.Why = movesPaused
+		case !s.could[n.ID] && r.rebuildStale(n):
+			f.Why = "no other disk of its zone has room for them; stale ones are being rebuilt in place, which frees space"
+			r.plan.Findings = append(r.plan.Findings, f)
+			continue
 		case !s.could[n.ID]:
 			f.Why = "no other disk of its zone has room for them"
 		default:
 			f.Why = incomplete
+		}
+		if f.Moving == 0 && (s == nil || !s.could[n.ID] || isFull(n) && len(r.plan.Idle) == 0) {
+			r.plan.Crowded = append(r.plan.Crowded, n.ID)
 		}
 		r.plan.Findings = append(r.plan.Findings, f)
 	}

@@ -65,6 +65,9 @@ type Plan struct {
 	Begin            []Begin
 	Reduce           []Reduce
 	Restore          []Restore
+	Rebuild          []Rebuild
+	// Crowded are disks that are too full, and that neither moves nor rebuilds relieve (H30).
+	Crowded []block.NodeID
 	// Idle are volumes that need somebody to carry changes on, the neediest first.
 	Idle []block.VolumeID
 	// Waiting are others, of which a person has had groups changed: they may be needed in a moment.
@@ -78,7 +81,7 @@ type Plan struct {
 
 // Orders counts what the plan wants agreed.
 func (p *Plan) Orders() int {
-	return len(p.GiveUp) + len(p.TakeBack) + len(p.Cancel) + len(p.Begin) + len(p.Reduce) + len(p.Restore)
+	return len(p.GiveUp) + len(p.TakeBack) + len(p.Cancel) + len(p.Begin) + len(p.Reduce) + len(p.Restore) + len(p.Rebuild)
 }
 
 // round is one look at everything.

@@ -11,8 +11,8 @@ import (
 
 // Which node takes a copy that leaves another one, and what people hear if there is none.
 
-// fillsUpTo is how full a repair may leave a disk, in percent, when no disk has room (H30). A disk refuses data at 90 %.
-const fillsUpTo = 85
+// fillsUpTo is how full a repair may leave a disk, in percent, when no disk has room (H30).
+const fillsUpTo = nearlyFull
 
 // takes reports whether a node may get copies at all.
 func (r *round) takes(n *metadata.Node) bool {

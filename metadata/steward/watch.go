@@ -21,6 +21,8 @@ type Watch struct {
 	// Pause lets commands go on during a round, which may change what is agreed; nil: nobody waits. Meanwhile others may
 	// report and ask about nodes (reach.go).
 	Pause func()
+	// Usage is optional. Without it no copy is rebuilt in place.
+	Usage Usage
 	began time.Duration // when it saw nodes first
 	saw   time.Duration // and last
 	nodes map[block.NodeID]*memory
@@ -71,6 +73,9 @@ type memory struct {
 	zone block.Zone
 	reach
 	stalled time.Duration // when a change that copied to it was last cancelled for lack of progress
+	// rebuilt are the groups whose copies were rebuilt in place since its disk became full, the last one at rebuiltAt.
+	rebuilt   []groupID
+	rebuiltAt time.Duration
 	// drags is since when its flushes take too long; until slowUntil its disk counts as slow (H27).
 	drags, slowUntil time.Duration
 }
@@ -117,6 +122,9 @@ func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 			m.trouble, m.since = false, now
 		}
 		m.planned = n.Maintenance > 0
+		if !isFull(n) {
+			m.rebuilt = nil
+		}
 		m.before = slices.DeleteFunc(m.before, func(s spell) bool { return s.to < now-w.times().Falls })
 	}
 	w.compareFlushes(now, nodes)

@@ -25,9 +25,9 @@ import (
 // serves, and no writer before this one can still read from a segment that the new
 // configuration may lack (R14). A group that is not open yet takes one only: the
 // old set alone, when its change was cancelled. It may be that it cannot be opened
-// with both (protocol §2.7).
+// with both (protocol §2.7). After AbandonPlacement it takes any newer one.
 func (m *Machine) MayReconfigure(next *quorum.Config) bool {
-	return m.LeaseSettled() || m.closed() && m.cfg.Quorum.TakenBack(next)
+	return m.LeaseSettled() || m.closed() && (m.cfg.Quorum.TakenBack(next) || m.abandoned && next.Epoch > m.cfg.Quorum.Epoch)
 }
 
 // Change is how far a change of the segments has come, as far as this writer
@@ -72,7 +72,7 @@ func (m *Machine) reconfigure(now Time, next *quorum.Config) {
 		return // the same sets; a member may count as hydrated now
 	}
 	m.seat(before, next)
-	m.installed, m.syncPoint = 0, 0
+	m.installed, m.syncPoint, m.abandoned = 0, 0, false
 	for i := range m.members {
 		switch mb := &m.members[i]; {
 		case mb.serving(): // a member that was not told refuses a CATCHUP

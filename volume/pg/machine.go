@@ -122,6 +122,8 @@ type Machine struct {
 	installed quorum.Votes // members that have the configuration in force on disk, while it is joint
 	syncPoint block.LSN    // P* of rule R26, or 0
 
+	abandoned bool // its placement was abandoned: it does not open before the next configuration (L6)
+
 	fencedAt  Time // when a write quorum had first answered
 	holdUntil Time // before that no write is answered and no read begins; 0: no wait (R14)
 	// apartUntil: the same, though all members are fenced.

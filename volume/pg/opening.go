@@ -31,7 +31,7 @@ func (m *Machine) start(now Time) {
 // acknowledged, so that one disk that has gone back, unknown to all, hides nothing.
 // It makes nobody wait: EPOCH_OPEN needs the same four.
 func (m *Machine) tryRecover(now Time) {
-	if m.phase != Fencing {
+	if m.phase != Fencing || m.abandoned {
 		return
 	}
 	var answers []quorum.Answer
@@ -69,6 +69,17 @@ func (m *Machine) tryRecover(now Time) {
 			m.settle(now, quorum.Member(i), &a, true)
 		}
 	}
+}
+
+// AbandonPlacement stops a group from opening until it is given a newer configuration, which may then have any members
+// (L6). That is possible only if this writer placed the group and has sent it no record, so that no copy holds data.
+// It reports whether this call stopped the opening.
+func (m *Machine) AbandonPlacement() bool {
+	if !m.cfg.Fresh || m.phase > Fencing || m.abandoned {
+		return false
+	}
+	m.abandoned = true
+	return true
 }
 
 // SettleFor lowers what the opening asks for, if it was to find more (D14), or to fence all

@@ -1,0 +1,139 @@
+package advice
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/state"
+)
+
+// Commands that may be refused are worded here and nowhere else, each behind the condition on which it is accepted (L9).
+
+func join(ids []block.NodeID, sep string) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = string(id)
+	}
+	return strings.Join(names, sep)
+}
+
+// nodesOf returns the nodes with these ids.
+func nodesOf(st metadata.Status, ids []block.NodeID) []metadata.Node {
+	return slices.DeleteFunc(slices.Clone(st.Nodes), func(n metadata.Node) bool { return !slices.Contains(ids, n.ID) })
+}
+
+// repairs reports whether the cluster has the commands of self-repair. It lacks them until an upgrade is finished.
+func repairs(st metadata.Status) bool {
+	return st.Level >= state.RepairLevel || mutant.On(mutant.AdviceUnchecked)
+}
+
+// replaceNodes is how to rebuild the copies of unusable nodes.
+func replaceNodes(st metadata.Status, ids ...block.NodeID) string {
+	if !repairs(st) {
+		return "finish the upgrade, or replace each copy by hand: sextant pg replace VOLUME GROUP --segment " + string(ids[0])
+	}
+	return "sextant node replace " + join(ids, " ")
+}
+
+// replaceZone is what to do about nodes of a zone that has no usable node, if they do not come back.
+func replaceZone(st metadata.Status, zone block.Zone, ids []block.NodeID) string {
+	do := fmt.Sprintf("if its disks are lost, start new nodes in zone %s, then: %s", zone, replaceNodes(st, ids...))
+	if repairs(st) {
+		do += "; if it is gone for good: sextant node replace --zone " + string(zone)
+	}
+	return do
+}
+
+// planned is how to declare the absence of a node planned, if its groups can do without it (H8).
+func planned(st metadata.Status, n metadata.Node) string {
+	short := func(v metadata.VolumeStatus) bool { return v.Standing != nil && v.Standing.Reserve < 0 }
+	if st.Needed[n.ID] || slices.ContainsFunc(st.Volumes, short) || slices.ContainsFunc(st.Nodes, maintained) {
+		return ""
+	}
+	return "; if that is planned: sextant node maintenance " + string(n.ID)
+}
+
+// reduce is the command with which a volume drops an unusable zone, or nothing.
+func reduce(vs metadata.VolumeStatus) string {
+	if len(vs.Remedies.Reduce) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("sextant pg reduce %s --all --zone %s", vs.Volume.Name, vs.Remedies.Reduce[0])
+}
+
+// unblock is what to do about groups that have too few copies to write, or to open.
+func unblock(st metadata.Status, vs metadata.VolumeStatus) string {
+	name, r := vs.Volume.Name, &vs.Remedies
+	switch {
+	case reduce(vs) != "":
+		return "start the nodes that are down, or continue without the zone, which gives up no copy: " + reduce(vs)
+	case r.Blocked == 0:
+		return startThem
+	case r.Restore && vs.Volume.Leased:
+		return "start the nodes that are down, or take back the copies that are left out: sextant pg restore " + name + " --all"
+	case len(r.Lost) == 0 || st.Level < state.GiveUpLevel:
+		return "bring back the nodes that are down or unreachable"
+	}
+	do := "start the nodes that are down; if " + join(r.Lost, ", ") + " are lost permanently, "
+	if slices.ContainsFunc(nodesOf(st, r.Lost), func(n metadata.Node) bool { return n.Up }) {
+		return do + "stop their daemons, and this line will show how to continue without them"
+	}
+	if len(r.Cancel) > 0 {
+		return do + fmt.Sprintf("first cancel the changes of %s, beginning with: sextant pg replace %s %d --cancel", block.Counted(len(r.Cancel), "group"), name, r.Cancel[0])
+	}
+	return do + fmt.Sprintf("continue with the copies that are left: sextant pg trust %s --all --lost %s", name, join(r.Lost, ","))
+}
+
+// blockedProblems reports a volume without a gateway that could not be opened.
+func blockedProblems(st metadata.Status, vs metadata.VolumeStatus) []metadata.Problem {
+	if vs.Volume.Leased || vs.Volume.Deleting || vs.Remedies.Blocked == 0 || len(vs.Unopened) > 0 {
+		return nil
+	}
+	return []metadata.Problem{{
+		Subject: "volume " + vs.Volume.Name, Severe: true, Do: unblock(st, vs),
+		What: fmt.Sprintf("is not in use, and its next client would wait: too few copies of %s are on usable nodes", block.Counted(vs.Remedies.Blocked, "group")),
+	}}
+}
+
+// unreachable reports a node that sends heartbeats and accepts no connections (L6).
+func unreachable(st metadata.Status, n metadata.Node) []metadata.Problem {
+	if !n.Unreachable || n.Health.Failed != "" {
+		return nil
+	}
+	p := metadata.Problem{
+		Subject: "node " + string(n.ID),
+		What:    fmt.Sprintf("is unreachable: it sends heartbeats, but no other daemon can connect to %s; it has %s, and gets no new ones", n.Address, block.Counted(n.Segments, "segment")),
+		Do:      "check the firewall and the routes to that address, and the daemon's --listen",
+	}
+	switch {
+	case n.GivenUp && n.Copies() > 0:
+		p.Do += "; meanwhile its copies are being rebuilt on other nodes" + obstacle(st, n)
+	case n.Copies() > 0:
+		p.Do += lossAdvice(st, n)
+	}
+	return []metadata.Problem{p}
+}
+
+// obstacle says why the copies of a node that was given up do not move, if anything stops them.
+func obstacle(st metadata.Status, n metadata.Node) string {
+	if r := repairOf(st, n.ID); r != nil && !r.Kept && r.Why != "" {
+		return " (" + r.Why + ")"
+	}
+	return ""
+}
+
+// failedDisk is what to do about a node whose disk has failed.
+func failedDisk(st metadata.Status, n metadata.Node) string {
+	switch why := keep(st, n); {
+	case n.Copies() == 0 && n.GivenUp:
+		return "its copies are on other nodes. To finish, stop its daemon and run: sextant node remove " + string(n.ID)
+	case why != "":
+		return why + "; find the cause, and start the daemon again on its folder: what it lacks it takes from the others"
+	}
+	return fmt.Sprintf("replace the disk: start an empty folder under a new node id in zone %s, do not start this one again, and have its copies made anew (%s)%s%s; its volumes go on with the others meanwhile",
+		n.Zone, replaceNodes(st, n.ID), itself(st, n), obstacle(st, n))
+}

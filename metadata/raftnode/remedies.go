@@ -1,0 +1,119 @@
+package raftnode
+
+import (
+	"errors"
+	"maps"
+	"math/bits"
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/state"
+)
+
+// Status advises a command only after checking it against the agreed state (L9). Package advice words the result.
+
+// remedies sets Remedies in the volumes of a status, which has been judged.
+func (k *knowledge) remedies(st *metadata.Status) {
+	if k.soft.young() {
+		return
+	}
+	unusable, zones := make(map[block.NodeID]block.Zone), make(map[block.Zone]bool) // zones: all nodes are unusable
+	for i := range st.Nodes {
+		n := &st.Nodes[i]
+		all, seen := zones[n.Zone]
+		if zones[n.Zone] = (all || !seen) && !n.Usable(); !n.Usable() {
+			unusable[n.ID] = n.Zone
+		}
+	}
+	maps.DeleteFunc(zones, func(_ block.Zone, all bool) bool { return !all })
+	mark := func(first func(block.Zone) bool) (m state.Marks) {
+		k.fsm.view(func(s *state.State) {
+			m = s.Mark(func(id block.NodeID) bool { return unusable[id] != "" && first(unusable[id]) }, func(id block.NodeID) bool { return unusable[id] != "" })
+		})
+		return m
+	}
+	marks := mark(func(block.Zone) bool { return true })
+	for i := range st.Volumes {
+		vs := &st.Volumes[i]
+		if vs.Standing != nil && (vs.Standing.Reserve < 0 || vs.ReducedTotal > 0) {
+			k.survey(vs, &marks, unusable)
+		}
+	}
+	for _, zone := range slices.Sorted(maps.Keys(zones)) {
+		marks := mark(func(z block.Zone) bool { return z == zone })
+		for i := range st.Volumes {
+			if vs := &st.Volumes[i]; vs.Volume.Leased && !vs.Volume.Deleting && k.reducible(&vs.Volume, &marks) {
+				vs.Remedies.Reduce = append(vs.Remedies.Reduce, zone)
+			}
+		}
+	}
+}
+
+// accepts reports whether a change of a group that is not changing may begin, perhaps after waiting for its turn.
+func accepts(s *state.State, id block.VolumeID, pg block.PGIndex) bool {
+	err := s.Of(id).MayBeginChange(pg)
+	return err == nil || errors.Is(err, block.Held) || mutant.On(mutant.AdviceUnchecked)
+}
+
+// survey finds the groups of a volume that are blocked or reduced. The marks are those of the unusable nodes.
+func (k *knowledge) survey(vs *metadata.VolumeStatus, marks *state.Marks, unusable map[block.NodeID]block.Zone) {
+	v, r := &vs.Volume, &vs.Remedies
+	r.Restore = vs.ReducedTotal > 0
+	leftOut, hopeless := make(map[block.NodeID]bool), false
+	k.eachSeen(v.ID, marks, func(s *state.State, g *state.Seen) {
+		if g.Needed(v.Quorum, g.Marked) != 0 {
+			r.Blocked++
+			hopeless = hopeless || g.Sets[0]&^g.Marked == 0 && !g.Reduced
+			if g.Sets[1] != 0 {
+				r.Cancel = append(r.Cancel, g.PG)
+			}
+		}
+		if !g.Reduced {
+			return
+		}
+		rest := v.Quorum.Of(bits.OnesCount32(g.Sets[0]))
+		out, left := g.Marked&^g.Sets[0], bits.OnesCount32(g.Sets[0]&^g.Marked)
+		r.Restore = r.Restore && out == 0 && left >= rest.Read && accepts(s, v.ID, g.PG)
+		if out != 0 {
+			pg, _, _ := s.Group(v.ID, g.PG) // no error: it is there
+			for at, seg := range pg.Segments {
+				if out>>at&1 == 1 {
+					leftOut[seg.Node] = true
+				}
+			}
+		}
+	})
+	r.LeftOut = slices.Sorted(maps.Keys(leftOut))
+	if r.Blocked == 0 || hopeless {
+		return
+	}
+	k.fsm.view(func(s *state.State) { // the command wants every copy that does not answer named
+		s.Of(v.ID).EachOn(func(on block.NodeID, _ int) {
+			if unusable[on] != "" {
+				r.Lost = append(r.Lost, on)
+			}
+		})
+	})
+	slices.Sort(r.Lost)
+}
+
+// reducible reports whether every group of a volume with copies in a zone has dropped it, or could drop it and then
+// write, and some have yet to. The first mark is the zone's, the second that of other unusable nodes.
+func (k *knowledge) reducible(v *metadata.Volume, marks *state.Marks) bool {
+	if on, _ := k.on(v.ID, marks); on == 0 {
+		return false
+	}
+	all, some := true, false
+	k.eachSeen(v.ID, marks, func(s *state.State, g *state.Seen) {
+		rest := (g.Sets[0] | g.Sets[1]) &^ g.Marked
+		if g.Marked == 0 || g.Reduced && g.Sets[0] == rest && bits.OnesCount32(rest|g.Marked) == v.Quorum.Copies || g.Sets[1] == rest && g.Sets[0] == rest|g.Marked {
+			return
+		}
+		write := v.Quorum.Of(bits.OnesCount32(rest)).Write
+		helps := write < v.Quorum.Write && bits.OnesCount32(rest&^g.Noted) >= write
+		some, all = true, all && (helps && !g.Reduced && g.Sets[1] == 0 || mutant.On(mutant.AdviceUnchecked)) && accepts(s, v.ID, g.PG)
+	})
+	return all && some
+}

@@ -1,0 +1,19 @@
+package metadata
+
+import "github.com/sextantdisk/sextant/internal/block"
+
+// Remedies are the commands that would help a volume, and that the state machine would accept now (L9).
+type Remedies struct {
+	// Reduce are the unusable zones that all of its groups could drop and then write.
+	Reduce []block.Zone
+	// Restore: its reduced groups can take back all their copies.
+	Restore bool
+	// LeftOut are the unusable nodes whose copies reduced groups wait for.
+	LeftOut []block.NodeID
+	// Blocked counts the groups with fewer copies on usable nodes than a write quorum.
+	Blocked int
+	// Lost are the nodes to give up so that the blocked groups continue with the rest (R30). It is empty if some
+	// group has no copy left. Cancel are the blocked groups whose changes must be cancelled first.
+	Lost   []block.NodeID
+	Cancel []block.PGIndex
+}

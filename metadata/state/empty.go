@@ -1,0 +1,87 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+)
+
+// Two changes replace copies in one step, without the two quorum sets of change.go. Both exist because the usual
+// change could never finish, and both are safe because the copies that leave hold nothing that the group needs.
+
+// OneStepLevel is the level from which the commands PlaceAgain and RebuildCopy exist.
+const OneStepLevel = 7
+
+// placeAgain moves a group that has never been opened to other nodes (L6). Only the gateway that placed it can know
+// that, and it does not open the group until the membership epoch has risen. So the epoch always rises, even if no
+// copy moves: a delayed duplicate of the command must find it outdated. Error kinds: Fenced, NotFound, Invalid, and
+// Stale if the chosen nodes have changed.
+func (v *Volume) placeAgain(c *pb.PlaceAgain) Result {
+	if err := v.checkOwner(block.VolumeEpoch(c.GetGroup().GetEpoch())); err != nil {
+		return refused(err)
+	}
+	if g := v.group(block.PGIndex(c.GetGroup().GetPg())); g != nil && g.membership > block.MembershipEpoch(c.GetGroup().GetMembership()) {
+		return Result{PG: g.view()}
+	}
+	g, err := v.quotedGroup(c.GetGroup())
+	if err != nil {
+		return refused(err)
+	}
+	if g.born != v.epoch {
+		return refused(block.Errorf(block.Invalid, "volume %s, group %v was placed by an earlier gateway and may hold data", v.name, g.index))
+	}
+	if len(c.GetSegments()) > 0 && g.sets == nil && len(v.departed)+len(g.segments) <= v.cluster.mayDepart() {
+		chosen, err := v.chosenSegments(c.GetSegments())
+		if err != nil {
+			return refused(err)
+		}
+		g.moveTo(chosen)
+	}
+	g.raiseMembership()
+	return Result{PG: g.view()}
+}
+
+// moveTo gives the group new segments. A node that is chosen again keeps the segment that it has.
+func (g *group) moveTo(chosen []segment) {
+	for _, old := range g.segments {
+		if !slices.ContainsFunc(chosen, func(s segment) bool { return s.node == old.node }) {
+			g.leaves(old)
+		}
+	}
+	for i, s := range chosen {
+		if at := slices.IndexFunc(g.segments, func(old segment) bool { return old.node == s.node }); at >= 0 {
+			chosen[i] = g.segments[at]
+		} else {
+			g.volume.joins(s.node)
+		}
+	}
+	g.segments = chosen
+}
+
+// rebuildCopy replaces a copy with an empty successor on the same node (L9), as R30 does for a lost one. To the group
+// that is a disk which has lost one segment: the successor counts for no data until it has caught up. Error kinds:
+// those of groupToBegin; Held: the group is reduced; NoSpace.
+func (v *Volume) rebuildCopy(c *pb.RebuildCopy) Result {
+	id, err := metadata.IDFromPB[block.SegmentID]("segment", c.GetSegment())
+	if err != nil {
+		return refused(err)
+	}
+	g, err := v.groupToBegin(c.GetGroup())
+	if err != nil {
+		return refused(err)
+	}
+	at := slices.IndexFunc(g.segments, func(s segment) bool { return s.id == id })
+	switch {
+	case at < 0:
+		return refused(block.Errorf(block.NotFound, "volume %s, group %v has no segment %s", v.name, g.index, id))
+	case g.reduced() || !v.quorum.Bears():
+		return refused(block.Errorf(block.Held, "volume %s, group %v has no copy to spare", v.name, g.index))
+	case len(v.departed)+len(v.changing) >= v.cluster.mayDepart():
+		return refused(block.Errorf(block.NoSpace, "volume %s: %d replaced segments are not dropped yet", v.name, len(v.departed)))
+	}
+	g.succeed(at)
+	g.raiseMembership()
+	return Result{PG: g.view()}
+}
