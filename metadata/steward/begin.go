@@ -137,11 +137,15 @@ func (r *round) candidates(marks state.Marks, draw *lottery) map[rank]*sample {
 // noteUntold says why no copies of a volume leave their nodes while it is open. Gateways of before
 // state.RepairLevel tell nothing of copies.
 func (r *round) noteUntold(v *Volume, marks state.Marks) {
+	why := "nobody tells which copies of volume " + v.Name + " are complete: wait a minute; if that stays, its gateway hangs, or is of an older version: upgrade it"
+	if v.State != metadata.Closed && !v.Leased {
+		why = "gateway " + string(v.Gateway) + " of volume " + v.Name + " does not reach the metadata service: repair waits for a minute, and for as long as that gateway serves clients. Restore its connection, or stop it"
+	}
 	for a := range r.groups.affected(v.ID, marks) {
 		pg, _, err := r.agreed.Group(v.ID, a.PG)
 		for _, s := range pg.Segments {
 			if n := r.byID[s.Node]; err == nil && n != nil && r.waits[n.ID] == "" && (r.lost(n) || r.moves(n)) {
-				r.waits[s.Node] = "nobody tells which copies of volume " + v.Name + " are complete: wait a minute; if that stays, its gateway hangs, or is of an older version: upgrade it"
+				r.waits[s.Node] = why
 			}
 		}
 		return
