@@ -16,6 +16,8 @@ import (
 
 // cluster is an agreed state with what its leader hears.
 type cluster struct {
+	cutOff bool // the gateway does not renew its lease
+
 	tb      testing.TB
 	s       *state.State
 	index   state.Index
@@ -197,7 +199,8 @@ func (c *cluster) plan() steward.Plan {
 	if holds := block.ByteCount(v.PGs) * c.each; c.other != nil {
 		v.Used = &holds
 	}
-	return c.w.Round(c.now, c.s, nodes, []steward.Volume{{Volume: v, Told: !c.idle && !c.old, Lacking: c.lacking, More: c.more, Idle: c.idle}}, c.rules)
+	v.Leased = !c.idle && !c.cutOff
+	return c.w.Round(c.now, c.s, nodes, []steward.Volume{{Volume: v, Told: v.Leased && !c.old, Lacking: c.lacking, More: c.more, Idle: c.idle}}, c.rules)
 }
 
 // round plans, and has it agreed, as the leader does.

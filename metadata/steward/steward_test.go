@@ -529,3 +529,14 @@ func BenchmarkRound(b *testing.B) {
 		})
 	}
 }
+
+// TestL13DelayedRepairNamesTheGateway checks the finding for a volume that is neither reported on nor idle.
+func TestL13DelayedRepairNamesTheGateway(t *testing.T) {
+	c := newCluster(t, 4)
+	c.fill(40, 4)
+	c.drain("a1")
+	c.cutOff = true
+	if p := c.plan(); p.Orders()+len(p.Idle) > 0 || !strings.Contains(p.Findings[0].Why, "gateway g of volume v does not reach") {
+		t.Errorf("a1 is drained, and %+v", p)
+	}
+}
