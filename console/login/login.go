@@ -29,11 +29,12 @@ type Book struct {
 	key  [32]byte
 	mu   struct {
 		sync.Mutex
-		written time.Time // when the file was, that was read last
-		size    int64
-		wrong   string // with it now, as the log was told
-		hashes  map[string][]byte
-		proven  map[string][]byte // what has got somebody in before, keyed: hashes take long on purpose
+		written  time.Time // when the file was, that was read last
+		size     int64
+		wrong    string            // with it now, as the log was told
+		accepted map[string][]byte // the last file that had no mistake
+		hashes   map[string][]byte // those of accepted that are still in the file
+		proven   map[string][]byte // what has got somebody in before, keyed: hashes take long on purpose
 	}
 }
 
@@ -47,26 +48,48 @@ func Open(path string, log *slog.Logger) (*Book, error) {
 	return b, nil
 }
 
-// look reads the file if it has changed. After an error what was in force before stays.
+// look reads the file if it has changed. A file that is refused admits nobody new,
+// but still shuts out each user whose line was removed or changed.
 func (b *Book) look() error {
 	st, err := os.Stat(b.path)
 	if err != nil {
+		b.unreadable()
 		return block.Wrap(block.NotFound, err, "users")
 	}
 	if st.ModTime().Equal(b.mu.written) && st.Size() == b.mu.size {
 		return nil
 	}
-	b.mu.written, b.mu.size = st.ModTime(), st.Size()
 	text, err := os.ReadFile(b.path)
 	if err != nil {
+		b.unreadable()
 		return block.Wrap(block.Invalid, err, "users")
 	}
+	b.mu.written, b.mu.size = st.ModTime(), st.Size()
 	hashes, err := parse(b.path, string(text))
 	if err != nil {
+		b.retain(string(text))
 		return err
 	}
-	b.mu.hashes, b.mu.proven, b.mu.wrong = hashes, make(map[string][]byte), ""
+	b.mu.accepted, b.mu.hashes, b.mu.proven, b.mu.wrong = hashes, hashes, make(map[string][]byte), ""
 	return nil
+}
+
+// unreadable shuts everybody out until the file can be read again: any user may have been removed from it.
+func (b *Book) unreadable() {
+	b.mu.written, b.mu.size = time.Time{}, -1
+	b.retain("")
+}
+
+// retain keeps those users of the last accepted file whose lines are in text.
+func (b *Book) retain(text string) {
+	b.mu.hashes = make(map[string][]byte)
+	for line := range strings.Lines(text) {
+		name, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
+		if known, ok := b.mu.accepted[name]; ok && string(known) == hash {
+			b.mu.hashes[name] = known
+		}
+	}
+	maps.DeleteFunc(b.mu.proven, func(name string, _ []byte) bool { return b.mu.hashes[name] == nil })
 }
 
 func parse(path, text string) (map[string][]byte, error) {
@@ -126,7 +149,7 @@ func (b *Book) find(name string) (hash []byte, known bool, proven []byte) {
 	defer b.mu.Unlock()
 	if err := b.look(); err != nil && err.Error() != b.mu.wrong {
 		b.mu.wrong = err.Error()
-		b.log.Warn("who may look at the console stays as it was", "err", err)
+		b.log.Warn("the users file is refused; until it is corrected, only users whose lines are unchanged can log in", "err", err)
 	}
 	if hash, known = b.mu.hashes[name]; !known {
 		for any := range maps.Values(b.mu.hashes) {

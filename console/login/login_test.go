@@ -22,7 +22,7 @@ func line(t *testing.T, name, password string) string {
 	return name + ":" + string(hash) + "\n"
 }
 
-// TestV1WhoMayLook follows the file, as long as that is whole.
+// TestV1WhoMayLook follows the file. A refused file adds nobody, and still removes users.
 func TestV1WhoMayLook(t *testing.T) {
 	path, times := filepath.Join(t.TempDir(), "users"), 0
 	write := func(text string) {
@@ -54,13 +54,23 @@ func TestV1WhoMayLook(t *testing.T) {
 	}
 	look("at first", map[string]bool{"alice sesame": true, "bob open": true, "alice open": false, "bob ": false, "carol sesame": false, " ": false})
 	write(alice + "bob:")
-	look("while it is written", map[string]bool{"alice sesame": true, "bob open": true})
+	look("while it is written", map[string]bool{"alice sesame": true, "bob open": false})
+	write(bob + line(t, "carol", "new") + "mistake\n")
+	look("with a mistake", map[string]bool{"alice sesame": false, "bob open": true, "carol new": false})
+	write(alice + "bob:$apr1$salt$hash\n")
+	look("with a new password that is not bcrypt", map[string]bool{"alice sesame": true, "bob open": false})
+	write("")
+	look("without the last user", map[string]bool{"alice sesame": false, "bob open": false})
 	write(line(t, "alice", "other"))
 	look("afterwards", map[string]bool{"alice sesame": false, "alice other": true, "bob open": false})
-	if err := os.Remove(path); err != nil {
+	if err := os.Rename(path, path+".off"); err != nil {
 		t.Fatal(err)
 	}
-	look("without a file", map[string]bool{"alice other": true, "bob open": false})
+	look("without a file", map[string]bool{"alice other": false, "bob open": false})
+	if err := os.Rename(path+".off", path); err != nil {
+		t.Fatal(err)
+	}
+	look("with the same file again", map[string]bool{"alice other": true})
 }
 
 // TestFilesThatAreNone say what is wrong, and where.
