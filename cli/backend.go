@@ -140,7 +140,7 @@ func (b *backend) explain(who nbd.Caller, client metadata.Caller, v metadata.Vol
 	if !b.doubts.May() {
 		return
 	}
-	name := cmp.Or(client.String(), "NAME")
+	name := cmp.Or(client.Entry(), "NAME")
 	b.log.Warn("client refused: it is not on the volume's list", "client", who.Address, "name", client.String(), "volume", v.Name,
 		"to_let_it_in", "sextant volume allow "+v.Name+" "+name)
 }
@@ -171,7 +171,7 @@ func (b *backend) Open(ctx context.Context, who nbd.Caller, name string) (nbd.De
 		if client.New = asked.Attachment == greet.NewAttachment; client.New {
 			client.Attachment = ""
 		}
-		v, err := b.manager.AcquireFor(ctx, found.ID, found.Name, client.String())
+		v, err := b.manager.AcquireAs(ctx, found.ID, found.Name, client)
 		if errors.Is(err, block.NotFound) && try < openTries {
 			continue // another volume may have the name by now
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/trust"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -28,9 +27,10 @@ const (
 func allowCommand() *cli.Command {
 	return &cli.Command{
 		Name: "allow", Usage: "let only some clients use a volume, and add to them", ArgsUsage: "VOLUME CLIENT...",
-		Description: "CLIENT is the id in a client's certificate, such as web1 of client/web1; of a certificate of another CA, its\n" +
-			"common name. 'local' stands for all who use a gateway's Unix socket. A client without a certificate goes by\n" +
-			"the name behind the slash, as in nbd://HOST/VOLUME/web1: that stops mistakes, not strangers.\n" +
+		Description: "CLIENT is client/ID, which requires that certificate, or a bare name. A bare name matches the ID of a client\n" +
+			"certificate and the common name of a certificate of another CA. A client without a certificate can claim it,\n" +
+			"as in nbd://HOST/VOLUME/web1: that stops mistakes, not attackers. 'local' matches a gateway's Unix socket.\n" +
+			"Viewer, segment and metadata certificates get in only if they are listed, as in viewer/bob.\n" +
 			"Without such a list all clients may use a volume. The first command begins it, so it names all that are to go on.",
 		Flags: adminFlags(
 			boolFlag("read-only", "they may only read"),
@@ -56,27 +56,19 @@ func disallowCommand() *cli.Command {
 	}
 }
 
-// clientsOf are the clients that a command names. client/web1 is what 'sextant cert make' calls web1.
-func clientsOf(c *cli.Context) (all []string) {
-	for _, name := range c.Args().Tail() {
-		all = append(all, strings.TrimPrefix(name, string(trust.Client)+"/"))
-	}
-	return all
-}
-
 func allow(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if c.Bool("all") && c.Bool("read-only") {
 		return usagef(c, "--read-only is for clients on a list, and --all ends it")
 	}
 	to := metadata.AccessChange{All: c.Bool("all"), Spare: !c.Bool("force")}
-	for _, name := range clientsOf(c) {
+	for _, name := range c.Args().Tail() {
 		to.Allow = append(to.Allow, metadata.Allowed{Client: name, ReadOnly: c.Bool("read-only")})
 	}
 	return changeAccess(ctx, c, m, to)
 }
 
 func disallow(ctx context.Context, c *cli.Context, m *metadata.Client) error {
-	return changeAccess(ctx, c, m, metadata.AccessChange{Disallow: clientsOf(c)})
+	return changeAccess(ctx, c, m, metadata.AccessChange{Disallow: c.Args().Tail()})
 }
 
 // changeAccess returns when the change holds: who may not use the volume any more has been cut.
@@ -89,7 +81,7 @@ func changeAccess(ctx context.Context, c *cli.Context, m *metadata.Client, to me
 		switch {
 		case !before.Access.Listed():
 			return block.Errorf(block.Invalid, "volume %s has no list: every client may use it. 'sextant volume allow %s CLIENT...' names the only ones that may", before.Name, before.Name)
-		case !slices.ContainsFunc(before.Access.Clients, func(a metadata.Allowed) bool { return a.Client == name }):
+		case !slices.ContainsFunc(before.Access.Clients, func(a metadata.Allowed) bool { return slices.Contains(metadata.Spellings(name), a.Client) }):
 			if before.AccessWaits { // as after a command that timed out
 				did(c, "%s is not on the list of volume %s; waiting for the last change to take effect", name, before.Name)
 				continue
@@ -97,11 +89,7 @@ func changeAccess(ctx context.Context, c *cli.Context, m *metadata.Client, to me
 			return block.Errorf(block.NotFound, "%s is not on the list of volume %s, which has %s", name, before.Name, allowedClients(before.Access))
 		}
 	}
-	var v metadata.Volume
-	err = whenUnused(ctx, func() (err error) {
-		v, err = m.ChangeAccess(ctx, before.ID.String(), to)
-		return err
-	})
+	v, err := sendAccessChange(ctx, c, m, before, to)
 	if errors.Is(err, block.Held) {
 		return block.Errorf(block.Held, "%v. Name them, too, or use --force", err)
 	}

@@ -3,6 +3,7 @@ package metadata
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"unicode"
@@ -63,6 +64,7 @@ type Served struct {
 	Caller
 	Right   Right
 	Address string // of one of its connections, for people
+	Silent  bool   // none of its connections shows a sign of life
 }
 
 // MaxServed bounds the clients in a LeaseReport: no list has room for more.
@@ -144,9 +146,46 @@ func (a *Access) With(c AccessChange) ([]Allowed, error) {
 		text += len(x.Client)
 	}
 	if len(list) > MaxAllowed || text > maxAllowedText {
-		return nil, block.Errorf(block.NoSpace, "a volume's list has room for %d clients, with names of %d bytes together: give several machines certificates of the same name", MaxAllowed, maxAllowedText)
+		return nil, listTooLong()
 	}
 	return list, nil
+}
+
+func listTooLong() error {
+	return block.Errorf(block.NoSpace, "a volume's list has room for %d clients, with names of %d bytes together: give several machines certificates of the same name", MaxAllowed, maxAllowedText)
+}
+
+// Normalize returns the change without repeated names. It also makes NAME and client/NAME
+// replace and remove each other: releases below level 7 stored client/NAME as NAME.
+// Error kinds: Invalid; NoSpace: the change names more clients than any list can hold.
+func (c AccessChange) Normalize() (AccessChange, error) {
+	out := AccessChange{All: c.All, Spare: c.Spare}
+	if c.All {
+		return out, nil
+	}
+	allowed, removed := make(map[string]bool), make(map[string]bool)
+	for _, x := range c.Allow {
+		if _, certified := BareName(x.Client); certified {
+			if _, err := trust.ParseName(x.Client); err != nil {
+				return AccessChange{}, err
+			}
+		}
+		if !allowed[x.Client] {
+			allowed[x.Client] = true
+			out.Allow = append(out.Allow, x)
+		}
+	}
+	for _, entry := range c.Disallow {
+		removed[entry] = true
+	}
+	if len(allowed) > MaxAllowed || len(removed) > 2*MaxAllowed {
+		return AccessChange{}, listTooLong()
+	}
+	maps.Copy(removed, allowed)
+	for _, entry := range slices.Sorted(maps.Keys(removed)) {
+		out.Disallow = append(out.Disallow, Spellings(entry)...)
+	}
+	return out, nil
 }
 
 // checkClient says whether a certificate can name a client so. Error kind: Invalid.
@@ -163,7 +202,7 @@ func AccessToPB(a *Access) *pb.Access {
 	if a == nil {
 		return nil
 	}
-	return &pb.Access{Number: uint64(a.Number), Epoch: uint32(a.Epoch), All: a.All, Clients: allowedToPB(a.Clients)}
+	return &pb.Access{Number: uint64(a.Number), Epoch: uint32(a.Epoch), All: a.All, Clients: AllowedToPB(a.Clients)}
 }
 
 // AccessFromPB translates.
@@ -174,7 +213,8 @@ func AccessFromPB(p *pb.Access) *Access {
 	return &Access{Number: AccessNumber(p.GetNumber()), Epoch: block.VolumeEpoch(p.GetEpoch()), All: p.GetAll(), Clients: AllowedFromPB(p.GetClients())}
 }
 
-func allowedToPB(all []Allowed) []*pb.AllowedClient {
+// AllowedToPB converts list entries to their wire form.
+func AllowedToPB(all []Allowed) []*pb.AllowedClient {
 	return mapped(all, func(a Allowed) *pb.AllowedClient {
 		return &pb.AllowedClient{Client: a.Client, ReadOnly: a.ReadOnly}
 	})
@@ -188,11 +228,12 @@ func AllowedFromPB(all []*pb.AllowedClient) []Allowed {
 }
 
 func servedToPB(s Served) *pb.ServedClient {
-	return &pb.ServedClient{Certificate: s.Certificate, Name: s.Name, Local: s.Local, ReadOnly: s.Right == MayRead, Address: s.Address}
+	return &pb.ServedClient{Certificate: s.Certificate, Name: s.Name, Local: s.Local, ReadOnly: s.Right == MayRead, Address: s.Address, Role: string(s.Role), Silent: s.Silent}
 }
 
-func servedFromPB(p *pb.ServedClient) Served {
-	s := Served{Caller: Caller{Certificate: p.GetCertificate(), Name: p.GetName(), Local: p.GetLocal()}, Right: MayWrite, Address: p.GetAddress()}
+// ServedFromPB converts a client from its wire form.
+func ServedFromPB(p *pb.ServedClient) Served {
+	s := Served{Caller: Caller{Certificate: p.GetCertificate(), Name: p.GetName(), Local: p.GetLocal(), Role: trust.Role(p.GetRole())}, Right: MayWrite, Address: p.GetAddress(), Silent: p.GetSilent()}
 	if p.GetReadOnly() {
 		s.Right = MayRead
 	}
@@ -201,9 +242,9 @@ func servedFromPB(p *pb.ServedClient) Served {
 
 // ChangeAccess lets clients use a volume, and others not any more. Its gateway learns of it with its next lease
 // renewal; Volume.AccessWaits tells until when. Error kinds: NotFound; Invalid; NoSpace; Version: the cluster is
-// below level 5, or the volume's gateway of before; Held: see AccessChange.Spare.
+// below level 5, or the volume's gateway of before (level 7 for client/ID entries); Held: see AccessChange.Spare.
 func (c *VolumeCalls) ChangeAccess(ctx context.Context, nameOrID string, to AccessChange) (Volume, error) {
 	return volumeOf(call(ctx, c.link, pb.MetadataClient.ChangeAccess, &pb.ChangeAccessRequest{
-		Volume: nameOrID, Allow: allowedToPB(to.Allow), Disallow: to.Disallow, All: to.All, Spare: to.Spare,
+		Volume: nameOrID, Allow: AllowedToPB(to.Allow), Disallow: to.Disallow, All: to.All, Spare: to.Spare,
 	}))
 }

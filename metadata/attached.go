@@ -33,7 +33,7 @@ func AttachedToPB(all []Attachment) []*pb.Attachment {
 // AttachedFromPB gives nil for none.
 func AttachedFromPB(all []*pb.Attachment) (out []Attachment) {
 	for _, a := range all {
-		out = append(out, Attachment{Client: a.GetClient(), Writes: a.GetWrites(), Caller: servedFromPB(a.GetCaller()).Caller})
+		out = append(out, Attachment{Client: a.GetClient(), Writes: a.GetWrites(), Caller: ServedFromPB(a.GetCaller()).Caller})
 	}
 	return out
 }

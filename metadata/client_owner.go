@@ -21,9 +21,13 @@ func (c *GatewayCalls) OpenVolume(ctx context.Context, r OpenRequest) (Opened, e
 	if err := block.CheckName("gateway", string(r.Gateway)); err != nil {
 		return Opened{}, err
 	}
+	var caller *pb.ServedClient
+	if r.Caller != nil {
+		caller = servedToPB(*r.Caller)
+	}
 	reply, err := call(ctx, c.link, pb.MetadataClient.OpenVolume, &pb.OpenVolumeRequest{
 		Volume: r.Volume, Gateway: string(r.Gateway), Description: r.Description, Takeover: r.Takeover, Client: r.Client, Level: Level, Unattended: r.Unattended, Keeper: r.Keeper,
-		Unwrapped: uint32(r.Unwrapped),
+		Unwrapped: uint32(r.Unwrapped), Caller: caller,
 	})
 	if err != nil {
 		return Opened{}, err

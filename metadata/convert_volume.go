@@ -85,11 +85,15 @@ func volumeFromPB(p *pb.Volume) (v Volume, err error) {
 }
 
 func specToPB(s VolumeSpec) *pb.CreateVolumeRequest {
+	var replaces []byte
+	if s.Replaces != (block.VolumeID{}) {
+		replaces = IDToPB(s.Replaces)
+	}
 	return &pb.CreateVolumeRequest{
 		Id: IDToPB(s.ID), Name: s.Name, Size: uint64(s.Geometry.Size), PgSize: uint64(s.Geometry.PGSize),
 		Copies: uint32(s.Quorum.Copies), WriteQuorum: uint32(s.Quorum.Write), ReadQuorum: uint32(s.Quorum.Read),
 		AllowUnplaceable: s.AllowUnplaceable, Origin: OriginToPB(s.Origin), MaxSize: uint64(s.MaxSize), Owner: string(s.Owner), Access: AccessToPB(s.Access),
-		Keys: KeysToPB(s.Keys),
+		Keys: KeysToPB(s.Keys), Replaces: replaces,
 	}
 }
 
@@ -105,6 +109,11 @@ func SpecFromPB(p *pb.CreateVolumeRequest) (s VolumeSpec, err error) {
 	}
 	if s.ID, err = IDFromPB[block.VolumeID]("volume", p.GetId()); err != nil {
 		return s, err
+	}
+	if len(p.GetReplaces()) > 0 {
+		if s.Replaces, err = IDFromPB[block.VolumeID]("volume", p.GetReplaces()); err != nil {
+			return s, err
+		}
 	}
 	if s.Origin, err = OriginFromPB(p.GetOrigin()); err != nil {
 		return s, err
@@ -151,7 +160,7 @@ func leaseReportToPB(r LeaseReport) *pb.RenewLeaseRequest {
 			return &pb.NodeStart{Node: string(n.Node), Boot: uint64(n.Boot)}
 		}),
 		Clients: &pb.ClientNames{Names: r.Clients}, Unattended: r.Unattended, Lacking: lackingToPB(r.Lacking), Reached: reachedToPB(r.Reached),
-		Access: (*uint64)(r.Access), Served: mapped(r.Served, servedToPB),
+		Access: (*uint64)(r.Access), Served: mapped(r.Served, servedToPB), Level: Level,
 	}
 }
 
@@ -174,7 +183,7 @@ func LeaseReportFromPB(p *pb.RenewLeaseRequest) (r LeaseReport, err error) {
 	if n := len(p.GetServed()); n > MaxServed {
 		return r, block.Errorf(block.Invalid, "lease report of volume %s has %d clients, more than %d", r.Volume, n, MaxServed)
 	}
-	r.Served = mapped(p.GetServed(), servedFromPB)
+	r.Served = mapped(p.GetServed(), ServedFromPB)
 	if r.Clients = p.GetClients().GetNames(); p.GetClients() == nil {
 		r.Clients = []string{""} // a gateway of before: anybody may be there
 	}

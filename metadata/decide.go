@@ -81,6 +81,16 @@ func BareName(entry string) (name string, certified bool) {
 	return strings.CutPrefix(entry, clientPrefix)
 }
 
+// Spellings returns the entries that name the same client as entry: NAME and client/NAME.
+// "local" and the entries of other roles have one spelling only.
+func Spellings(entry string) []string {
+	name, _ := BareName(entry)
+	if bareEntry(name) == nil {
+		return []string{entry}
+	}
+	return []string{name, clientPrefix + name}
+}
+
 // Claimable reports whether a client without a certificate can match the entry by claiming its name.
 func (a Allowed) Claimable() bool {
 	return a.Client != LocalClients && block.CheckName("client", a.Client) == nil

@@ -64,6 +64,9 @@ type VolumeSpec struct {
 	// MaxSize is up to which it grows by itself (H22); 0: it does not.
 	MaxSize block.ByteCount
 	Owner   Owner // whose quota it counts for (H26); empty: nobody's
+	// Replaces is the volume that this one is about to replace, as in a rollback; zero if none.
+	// If both have the same owner, only the growth is checked against the quota.
+	Replaces block.VolumeID
 	// Access says who may use it, if the cluster does not know the volume that it is made from.
 	Access *Access
 	Keys   *Keys // nil: it is not encrypted
@@ -268,6 +271,8 @@ type OpenRequest struct {
 	// Client is who wants it, if the client has named itself. A gateway that serves only
 	// that client, or nobody, need not be taken over by force (A7).
 	Client string
+	// Caller is that client's identity, which decides whom it may displace (L15). It may be nil.
+	Caller *Served
 	// Unattended: no client wants it, only its backup or the like. Any client may have it.
 	Unattended bool
 	// Keeper: it only carries changes on, serves nobody, and is refused if anybody has the volume.

@@ -93,7 +93,7 @@ type Attended interface {
 type Peer interface {
 	// Lives waits until it is known whether the machine is there: for a second, or three if it is not.
 	Lives() bool
-	// Silent reports whether it has said nothing for so long that it counts as gone.
+	// Silent reports whether it has closed the connection, or said nothing for so long that it counts as gone.
 	Silent() bool
 	// Expel ends the connection, as when its device is lost. It does not wait: Device.Close tells when nothing
 	// of it is under way any more.

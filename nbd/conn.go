@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/boxcar"
+	"github.com/sextantdisk/sextant/internal/takeover"
 	"github.com/sextantdisk/sextant/internal/trust"
 )
 
@@ -33,8 +34,12 @@ type conn struct {
 	key      clientKey // the same
 	// attachment is guarded by Server.mu, too.
 	attachment string
-	certified  string     // whom the client's certificate names; set before it opens an export
-	role       trust.Role // in that certificate, if the cluster's CA issued it
+	// party and displaced are guarded by Server.mu. Each connection of a name inherits displaced from the last.
+	party     takeover.Party
+	displaced takeover.History
+	certified string     // whom the client's certificate names; set before it opens an export
+	role      trust.Role // in that certificate, if the cluster's CA issued it
+	expires   time.Time  // see Connected
 
 	inlet inlet
 

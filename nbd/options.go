@@ -51,7 +51,7 @@ func (h *handshake) exportName(data []byte) (*session, error) {
 		return nil, err
 	}
 	h.out = binary.BigEndian.AppendUint64(h.out, uint64(s.export.Size))
-	h.out = binary.BigEndian.AppendUint16(h.out, transmissionFlags(s.export.ReadOnly, s.structured))
+	h.out = binary.BigEndian.AppendUint16(h.out, transmissionFlags(s.export, s.structured))
 	if !h.noZeroes {
 		h.out = append(h.out, make([]byte, 124)...)
 	}
@@ -151,7 +151,7 @@ func (h *handshake) started(s *session) (*session, error) {
 func (h *handshake) describe(opt option, e Export, infos []uint16) {
 	item := binary.BigEndian.AppendUint16(nil, infoExport)
 	item = binary.BigEndian.AppendUint64(item, uint64(e.Size))
-	item = binary.BigEndian.AppendUint16(item, transmissionFlags(e.ReadOnly, h.structured))
+	item = binary.BigEndian.AppendUint16(item, transmissionFlags(e, h.structured))
 	h.reply(opt, repInfo, item)
 	var told [infoBlockSize + 1]bool
 	for _, want := range infos {

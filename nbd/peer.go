@@ -45,6 +45,11 @@ func (c *conn) hungUp() bool {
 	if mutant.On(mutant.DeadWrites) {
 		return false
 	}
+	return c.closed()
+}
+
+// closed reports whether either side has closed the connection.
+func (c *conn) closed() bool {
 	if c.severed.Load() {
 		return true
 	}

@@ -105,11 +105,12 @@ func setDefault[T comparable](p *T, value T) {
 
 // Server serves the exports of a Backend.
 type Server struct {
-	cfg    Config
-	pool   *pool
-	relief relief
-	turns  secret.Turns // for TLS handshakes
-	doubts trust.Seldom // about clients that were refused
+	cfg      Config
+	pool     *pool
+	relief   relief
+	turns    secret.Turns // for TLS handshakes
+	doubts   trust.Seldom // about clients that were refused
+	expiring trust.Seldom // limits warnings about client certificates
 	// ctx ends when the server stops: it is what Backend calls get, and
 	// its Done channel stops readers that wait for memory.
 	ctx  context.Context //nolint:containedctx // the one background context of the service

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/takeover"
 )
 
 // A client may name itself. It has one connection to an export at a time then: when it
@@ -31,26 +32,33 @@ const (
 
 // succeed ends the former connection of c's client, if it has named itself. When it
 // returns nil, whatever that one has sent either has its place before all that c will send, or
-// is dropped. Error kind: Held: a machine of that name is there, and is another one.
+// is dropped. Error kind: Held: the former connection is alive, and c may not displace it.
 func (s *Server) succeed(c *conn, e *Export) error {
 	if e.Client == "" {
 		return nil
 	}
 	key := clientKey{e.Name, e.Client}
 	s.mu.Lock()
+	c.attachment, c.party = e.Attachment, takeover.Party{Certificate: c.certified, Role: c.role, Writes: !e.ReadOnly}
 	former := s.mu.clients[key]
-	for gone := (*conn)(nil); former != nil && former != gone && (former.attachment != e.Attachment || !former.yieldsTo(c)); former = s.mu.clients[key] {
+	var gone *conn
+	for ; former != nil && former != gone; former = s.mu.clients[key] {
+		refusal := former.refusalLocked(c, e)
+		if refusal == nil {
+			break
+		}
 		s.mu.Unlock()
-		switch lives := former.Lives(); {
-		case lives && !former.yieldsTo(c):
-			return block.Errorf(block.Held, "a client with another certificate has volume %s under the name %s: choose another name", e.Name, e.Client)
-		case lives:
-			return block.Errorf(block.Held, "%s has volume %s and is there: if this machine is a copy of it, give it an /etc/machine-id of its own, or attach with --client NAME", e.Client, e.Name)
+		if former.Lives() {
+			return refusal
 		}
 		gone = former
 		s.mu.Lock()
 	}
-	s.mu.clients[key], c.key, c.attachment = c, key, e.Attachment
+	if former != nil && former != gone && !former.Silent() {
+		c.displaced = former.displaced
+		c.displaced.Displaced(time.Now())
+	}
+	s.mu.clients[key], c.key = c, key
 	s.mu.Unlock()
 	if former == nil || mutant.On(mutant.FormerStays) {
 		return nil
@@ -62,9 +70,20 @@ func (s *Server) succeed(c *conn, e *Export) error {
 	return nil
 }
 
-// yieldsTo reports whether a client of the same name may end c: a name can be said by anybody, so
-// who has a certificate gives way to that one only.
-func (c *conn) yieldsTo(other *conn) bool { return c.certified == "" || c.certified == other.certified }
+// refusalLocked returns why next, a client of the same name, may not end c while c is alive (L15).
+// It returns nil if it may.
+func (c *conn) refusalLocked(next *conn, e *Export) error {
+	if err := takeover.Check(c.party, next.party, e.Name, e.Client); err != nil {
+		return err
+	}
+	switch now := time.Now(); {
+	case c.attachment != next.attachment:
+		return block.Errorf(block.Held, "%s has volume %s and is there: if this machine is a copy of it, give it an /etc/machine-id of its own, or attach with --client NAME", e.Client, e.Name)
+	case c.attachment == "" && c.displaced.Contested(now): // an attachment exists on one machine only
+		return c.displaced.Refuse(now, e.Name, e.Client, c.client())
+	}
+	return nil
+}
 
 // Lives implements Peer.
 func (c *conn) Lives() bool {
@@ -85,7 +104,7 @@ func (c *conn) Lives() bool {
 // Silent implements Peer.
 func (c *conn) Silent() bool {
 	quiet, known := c.quietFor()
-	return known && quiet >= silentAfter
+	return known && quiet >= silentAfter || c.over.Load() || c.closed()
 }
 
 // Expel implements Peer. What the client has begun is finished, and nothing more of it is begun (see Request.Cut).

@@ -43,18 +43,18 @@ func TestA6ClientThatComesBack(t *testing.T) {
 	}
 }
 
-// TestA6ClientsThatComeBackAtOnce: of many connections under one name one stays.
+// TestA6ClientsThatComeBackAtOnce: of many connections of one attachment one stays.
 func TestA6ClientsThatComeBackAtOnce(t *testing.T) {
 	s, _ := serve(t, nil)
 	const count = 20
 	var all []*client
 	for range count {
 		c := hello(t, s)
-		c.option(goOpt, goData("disk/me"))
+		c.option(goOpt, goData("disk/me/1"))
 		all = append(all, c)
 	}
 	until(t, "one connection is left", func() bool { return s.Server.Stats().Conns == 1 })
-	last := session(t, s, "disk/me")
+	last := session(t, s, "disk/me/1")
 	last.alive()
 	for _, c := range all {
 		c.Close()

@@ -70,12 +70,7 @@ func (h *handshake) startTLS(data []byte) error {
 		return err
 	}
 	h.conn.link, h.conn.in.src = s, s
-	if certs := s.ConnectionState().PeerCertificates; len(certs) > 0 {
-		h.conn.certified = trust.ClientID(certs[0])
-		if name, ours := trust.NameIn(certs[0]); ours {
-			h.conn.role = name.Role
-		}
-	}
+	h.conn.identify(s.ConnectionState().PeerCertificates)
 	if !mutant.On(mutant.PlainRemembered) {
 		h.structured, h.context = false, selection{}
 	}

@@ -130,9 +130,12 @@ const (
 )
 
 // transmissionFlags says what works on an export (rule 26).
-func transmissionFlags(readOnly, structured bool) uint16 {
-	f := flagHasFlags | flagSendFlush | flagSendFUA | flagCanMultiConn | flagSendCache
-	if readOnly {
+func transmissionFlags(e Export, structured bool) uint16 {
+	f := flagHasFlags | flagSendFlush | flagSendFUA | flagSendCache
+	if e.Client == "" { // a named client's second connection would end its first (A6)
+		f |= flagCanMultiConn
+	}
+	if e.ReadOnly {
 		f |= flagReadOnly
 	} else {
 		f |= flagSendTrim | flagSendWriteZeroes | flagSendFastZero

@@ -62,10 +62,17 @@ func (s *guests) goBy(list *metadata.Access) {
 // served are the clients that are here, each once, as a list may have it.
 func (s *guests) served() (all []metadata.Served) {
 	s.mu.Lock()
+	alive := make(map[metadata.Caller]bool)
 	for g := range s.mu.here {
 		all = append(all, metadata.Served{Caller: g.caller(), Right: g.Right, Address: g.Address})
+		if p := g.peer.Load(); p == nil || !(*p).Silent() {
+			alive[g.caller()] = true
+		}
 	}
 	s.mu.Unlock()
+	for i := range all {
+		all[i].Silent = !alive[all[i].Caller]
+	}
 	slices.SortFunc(all, func(a, b metadata.Served) int {
 		return cmp.Or(strings.Compare(a.String(), b.String()), cmp.Compare(b.Right, a.Right), strings.Compare(a.Address, b.Address))
 	})

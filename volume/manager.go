@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/metadata"
 )
 
 // linger is how long a volume stays open when its last client has gone: most
@@ -65,22 +66,31 @@ func (m *Manager) Acquire(ctx context.Context, id block.VolumeID, name string) (
 
 // AcquireUnattended is Acquire for no client: any may have the volume, here or at another gateway.
 func (m *Manager) AcquireUnattended(ctx context.Context, id block.VolumeID, name string) (*Volume, error) {
-	return m.acquire(ctx, id, name, "", true)
+	return m.acquire(ctx, id, name, func(cfg *Config) { cfg.Unattended = true })
 }
 
 // AcquireFor is Acquire for a client that has named itself: the volume follows it (A7).
 func (m *Manager) AcquireFor(ctx context.Context, id block.VolumeID, name, client string) (*Volume, error) {
-	return m.acquire(ctx, id, name, client, false)
+	return m.acquire(ctx, id, name, func(cfg *Config) { cfg.Client = client })
 }
 
-func (m *Manager) acquire(ctx context.Context, id block.VolumeID, name, client string, unattended bool) (*Volume, error) {
+// AcquireAs is AcquireFor with the client's identity, so that the volume follows
+// the client only if it may displace the one that has its name (L15).
+func (m *Manager) AcquireAs(ctx context.Context, id block.VolumeID, name string, c Client) (*Volume, error) {
+	return m.acquire(ctx, id, name, func(cfg *Config) {
+		cfg.Client, cfg.caller = c.String(), &metadata.Served{Caller: c.caller(), Address: c.Address}
+	})
+}
+
+// acquire calls configure if it has to open the volume.
+func (m *Manager) acquire(ctx context.Context, id block.VolumeID, name string, configure func(*Config)) (*Volume, error) {
 	for {
 		s, mine := m.enter(id, name)
 		if s == nil {
 			return nil, block.Errorf(block.Closed, "gateway is shutting down")
 		}
 		if mine {
-			s.v, s.err = m.openVolume(ctx, s, client, unattended)
+			s.v, s.err = m.openVolume(ctx, s, configure)
 			m.present(s)
 		}
 		select {
@@ -152,9 +162,10 @@ func (s *shared) opened() *Volume {
 	return nil
 }
 
-func (m *Manager) openVolume(ctx context.Context, s *shared, client string, unattended bool) (*Volume, error) {
+func (m *Manager) openVolume(ctx context.Context, s *shared, configure func(*Config)) (*Volume, error) {
 	cfg := m.cfg
-	cfg.Client, cfg.Unattended = client, cfg.Unattended || unattended
+	cfg.Client = ""
+	configure(&cfg)
 	m.mu.Lock()
 	cfg.Takeover = cfg.Takeover && !m.mu.lost[s.id]
 	m.mu.Unlock()

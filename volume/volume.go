@@ -53,7 +53,8 @@ type Config struct {
 	// Takeover takes the volume from another gateway, even from one that
 	// lives.
 	Takeover bool
-	Client   string // for whom it is opened, if the client has named itself (A7)
+	Client   string           // for whom it is opened, if the client has named itself (A7)
+	caller   *metadata.Served // that client's identity, or nil
 	// Unattended: it is opened for no client.
 	Unattended bool
 	keeper     bool          // see Tend
@@ -128,7 +129,7 @@ func Open(ctx context.Context, nameOrID string, cfg Config) (*Volume, error) {
 	}
 	var keys []block.DataKey
 	sent, request := cfg.Pool.now(), metadata.OpenRequest{
-		Volume: nameOrID, Gateway: cfg.Gateway, Description: cfg.Description, Takeover: cfg.Takeover, Client: cfg.Client, Unattended: cfg.Unattended, Keeper: cfg.keeper,
+		Volume: nameOrID, Gateway: cfg.Gateway, Description: cfg.Description, Takeover: cfg.Takeover, Client: cfg.Client, Caller: cfg.caller, Unattended: cfg.Unattended, Keeper: cfg.keeper,
 	}
 	opened, err := cfg.Metadata.OpenVolume(ctx, request)
 	for err == nil && opened.Locked {

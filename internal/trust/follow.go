@@ -13,8 +13,8 @@ const (
 	// lookEvery is how often files are looked at again. A signal alone would not do: nobody sends
 	// one to each gateway each time.
 	lookEvery = 10 * time.Second
-	// warnBefore is how long before the end of a certificate warnings begin, in the log once a day.
-	warnBefore = 30 * 24 * time.Hour
+	// WarnBefore is how long before the end of a certificate warnings begin, in the log once a day.
+	WarnBefore = 30 * 24 * time.Hour
 	warnEvery  = 24 * time.Hour
 )
 
@@ -60,7 +60,7 @@ func (f *Folder) Follow(ctx context.Context, log *slog.Logger, hurry <-chan os.S
 }
 
 // EndsSoon reports whether it is time to renew certificates.
-func (f *Folder) EndsSoon() bool { return f.Until().Sub(f.now()) < warnBefore }
+func (f *Folder) EndsSoon() bool { return f.Until().Sub(f.now()) < WarnBefore }
 
 // EndsWithin is within how many days it is over with the certificate, if it is time to renew it; else 0.
 func (p *Peers) EndsWithin() (days int) {

@@ -23,12 +23,16 @@ func Warnings(st metadata.Status) (all []metadata.Problem) {
 			continue
 		}
 		for _, n := range g.Notices {
-			if n.Kind == metadata.NoticePlainClients {
+			switch n.Kind {
+			case metadata.NoticePlainClients:
 				what := "admits NBD clients without TLS or a certificate, because it has --certs and no --tls"
 				if n.Total > 0 {
 					what += "; connected that way: " + named(n)
 				}
 				add(what, "restart it with --tls require once all clients have certificates, or with --tls on to keep admitting them")
+			case metadata.NoticeClientCertificates: // no problem: the client may have a renewed one that it has not used yet
+				add(fmt.Sprintf("a certificate of its clients (%s) %s; a client cannot reconnect with an expired one", named(n), expiry(n.Left)),
+					"renew each (sextant cert renew) and copy it to the client; this warning ends when the client reconnects")
 			}
 		}
 	}
@@ -54,9 +58,6 @@ func gatewayProblems(gateways []metadata.Gateway) (all []metadata.Problem) {
 					what = fmt.Sprintf("cannot unwrap the keys of %s (%s), which will not open there after a restart or failover", block.Counted(n.Total, "volume"), named(n))
 				}
 				add(what+": "+n.Detail, "restore its access to the key; it needs no restart, and checks again within a minute")
-			case metadata.NoticeClientCertificates:
-				add(fmt.Sprintf("a certificate of its clients (%s) %s; a client cannot reconnect with an expired one", named(n), expiry(n.Left)),
-					"renew each (sextant cert renew), copy it to the client, and let the client reconnect")
 			}
 		}
 	}

@@ -28,14 +28,21 @@ func (s *forVolumes) ChangeAccess(ctx context.Context, req *pb.ChangeAccessReque
 	if gateway := s.soft.listless(v); gateway != "" && !req.GetAll() {
 		return nil, knowsNoLists(v.Name, "gateway "+gateway)
 	}
-	if req.GetSpare() && !req.GetAll() {
-		if err := s.cutsNobody(ctx, v, req); err != nil {
+	change, err := checkedChange(v, req)
+	if err != nil {
+		return nil, err
+	}
+	if req.GetSpare() {
+		if err := s.cutsNobody(ctx, v, change); err != nil {
 			return nil, err
 		}
 	}
+	if err := s.mayRequireCertificates(v, change); err != nil {
+		return nil, err
+	}
 	r, err := s.propose(ctx, &pb.Command{
 		Event: done("volume "+v.Name, "%s", accessChanges(req)),
-		Body:  &pb.Command_ChangeAccess{ChangeAccess: &pb.ChangeAccess{Id: metadata.IDToPB(v.ID), Allow: req.GetAllow(), Disallow: req.GetDisallow(), All: req.GetAll()}},
+		Body:  &pb.Command_ChangeAccess{ChangeAccess: &pb.ChangeAccess{Id: metadata.IDToPB(v.ID), Allow: metadata.AllowedToPB(change.Allow), Disallow: change.Disallow, All: change.All}},
 	})
 	if err == nil {
 		s.soft.orphans(r.Volume, "") // forgets removed clients, even if they are allowed again
@@ -45,17 +52,19 @@ func (s *forVolumes) ChangeAccess(ctx context.Context, req *pb.ChangeAccessReque
 
 // cutsNobody refuses a change that would cut clients which use the volume, or wait for a gateway with what they have
 // in memory. Error kinds: Held; Invalid; NoSpace; those of waiting.
-func (s *forVolumes) cutsNobody(ctx context.Context, v metadata.Volume, req *pb.ChangeAccessRequest) error {
-	list, err := v.Access.With(metadata.AccessChange{Allow: metadata.AllowedFromPB(req.GetAllow()), Disallow: req.GetDisallow()})
-	if err != nil {
+func (s *forVolumes) cutsNobody(ctx context.Context, v metadata.Volume, change metadata.AccessChange) error {
+	list, err := v.Access.With(change)
+	after := &metadata.Access{All: change.All, Clients: list}
+	if err != nil || change.All && !metadata.RemovesRight(v.Access, after) {
 		return err
 	}
+	id := v.ID.String()
 	// Its gateway is heard once more: so it has told of all who were there when this was asked.
-	v, err = s.soft.free(ctx, asker{}, s.soft.signs(), func() (metadata.Volume, error) { return s.liveVolume(req.GetVolume()) })
+	v, err = s.soft.free(ctx, asker{}, s.soft.signs(), func() (metadata.Volume, error) { return s.liveVolume(id) })
 	if err != nil && !errors.Is(err, block.Held) {
 		return err
 	}
-	if cut := s.soft.cutBy(v, &metadata.Access{Clients: list}); len(cut) > 0 {
+	if cut := s.soft.cutBy(v, after); len(cut) > 0 {
 		return block.Errorf(block.Held, "clients of volume %s would be cut off: %s", v.Name, strings.Join(cut, ", "))
 	}
 	return nil
@@ -72,7 +81,7 @@ func (s *soft) cutBy(v metadata.Volume, list *metadata.Access) (all []string) {
 	}
 	for _, c := range l.served {
 		switch {
-		case list.Of(c.Caller) >= c.Right, silent >= s.leaseFor && c.Name == "":
+		case metadata.Decide(c.Caller, list) >= c.Right, silent >= s.leaseFor && c.Name == "":
 		case c.Local:
 			all = append(all, c.String())
 		default:
@@ -112,6 +121,7 @@ func (l *lease) goesBy(v metadata.Volume, level uint32) {
 		n := v.Access.Last()
 		l.access = &n
 	}
+	l.level = level
 }
 
 // listless is the gateway that has a volume, if it is of a version that knows of no lists.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/takeover"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/steward"
 )
@@ -33,12 +34,17 @@ type lease struct {
 	more    bool
 	// access is what all its clients go by; nil: a gateway of before knows of no lists.
 	access *metadata.AccessNumber
+	// level is the one that the gateway knows. Renewals carry it from level 7 on.
+	level uint32
+	// displaced is passed on from each lease of the volume to the next.
+	displaced takeover.History
 }
 
 // asker is who wants a volume.
 type asker struct {
 	gateway metadata.GatewayID
-	client  string // that has named itself, or empty
+	client  string           // that has named itself, or empty
+	caller  *metadata.Served // that client's identity; nil if the gateway does not send it
 }
 
 // servesOnly reports whether a gateway serves nobody, or nobody but a client that now asks elsewhere: it
@@ -70,6 +76,7 @@ func (s *soft) grant(t term, id block.VolumeID, l lease) {
 	if l.traffic == nil && s.mu.leases[id].epoch == l.epoch {
 		l.traffic = s.mu.leases[id].traffic
 	}
+	l.succeed(s.mu.leases[id], s.clock.Now(), s.leaseFor)
 	s.mu.signs++
 	l.renewed, l.sign = s.clock.Now(), s.mu.signs
 	s.mu.leases[id] = l
@@ -128,7 +135,9 @@ func (s *soft) held(v metadata.Volume, who asker, asked sign, patient bool) (wai
 	since := s.mu.since
 	if l, known := s.mu.leases[v.ID]; known && l.epoch == v.Epoch {
 		if l.sign > asked && l.servesOnly(who.client) {
-			return 0, nil, nil
+			err := l.yieldTo(who, v, s.clock.Now())
+			s.mu.leases[v.ID] = l
+			return 0, nil, err
 		}
 		if l.sign > asked && (len(l.clients) > 0 || !patient) {
 			return 0, nil, block.Errorf(block.Held, "volume %s is held by gateway %s (%s), which is alive: it has just renewed its lease. Connect to that one, or stop it: its lease ends %v after the last renewal. A gateway that runs with --force takes the volume over%s",

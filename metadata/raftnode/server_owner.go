@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -44,10 +45,10 @@ func (s *forGateways) OpenVolume(ctx context.Context, req *pb.OpenVolumeRequest)
 				err = s.admitWorker(&v, req.GetLevel())
 			}
 		} else if !req.GetTakeover() {
-			v, err = s.soft.free(ctx, asker{gateway, req.GetClient()}, asked, look)
+			v, err = s.soft.free(ctx, askerOf(req), asked, look)
 		}
 		if err == nil {
-			err = knowsEnough(v, req.GetLevel())
+			err = cmp.Or(knowsEnough(v, req.GetLevel()), knowsEntries(v, req.GetKeeper(), req.GetLevel(), "this gateway"))
 		}
 		if err != nil {
 			return nil, err
@@ -56,7 +57,7 @@ func (s *forGateways) OpenVolume(ctx context.Context, req *pb.OpenVolumeRequest)
 		// The lease is noted before the epoch is asked for: of two who find
 		// the volume free at the same moment, the one whose epoch is refused
 		// then sees the other's lease.
-		l := lease{gateway: gateway, epoch: v.Epoch + 1, clients: []string{req.GetClient()}}
+		l := lease{gateway: gateway, epoch: v.Epoch + 1, clients: []string{req.GetClient()}, served: askerOf(req).served(v)}
 		if l.unattended = req.GetUnattended(); req.GetKeeper() {
 			l.clients = nil
 		}
@@ -202,7 +203,10 @@ func (s *forGateways) renew(t term, req *pb.RenewLeaseRequest) (*pb.RenewLeaseRe
 	if v.Access.Listed() && r.Access == nil {
 		return nil, block.Wrap(block.Fenced, knowsNoLists(v.Name, "gateway "+string(r.Gateway)), "its lease ends")
 	}
-	l := lease{gateway: r.Gateway, epoch: r.Epoch, unhealthy: r.Unhealthy, counters: r.Counters, traffic: r.Traffic, clients: r.Clients, served: r.Served, unattended: r.Unattended, access: r.Access}
+	if err := knowsEntries(v, v.Keeper, req.GetLevel(), "gateway "+string(r.Gateway)); err != nil {
+		return nil, block.Wrap(block.Fenced, err, "its lease ends")
+	}
+	l := lease{gateway: r.Gateway, epoch: r.Epoch, unhealthy: r.Unhealthy, counters: r.Counters, traffic: r.Traffic, clients: r.Clients, served: withRoles(r.Served, req.GetLevel()), level: req.GetLevel(), unattended: r.Unattended, access: r.Access}
 	l.lacking, l.more = lackingOf(r.Lacking)
 	wanted := s.soft.wants(v.ID)
 	s.soft.grant(t, v.ID, l)

@@ -38,6 +38,10 @@ func (s *forVolumes) CreateVolume(ctx context.Context, req *pb.CreateVolumeReque
 			return nil, err
 		}
 	}
+	replaces := req.GetReplaces()
+	if s.level() < state.ReplacesLevel {
+		spec.Replaces, replaces = block.VolumeID{}, nil
+	}
 	what := "was made"
 	if o := spec.Origin; o != nil {
 		if err := s.needs("a volume with data of the backup", state.OriginLevel); err != nil {
@@ -61,7 +65,7 @@ func (s *forVolumes) CreateVolume(ctx context.Context, req *pb.CreateVolumeReque
 		Id: metadata.IDToPB(spec.ID), Name: spec.Name, Size: uint64(spec.Geometry.Size), PgSize: uint64(spec.Geometry.PGSize),
 		Copies: uint32(spec.Quorum.Copies), WriteQuorum: uint32(spec.Quorum.Write), ReadQuorum: uint32(spec.Quorum.Read),
 		CreatedNs: s.cfg.Clock.Now().UnixNano(), Origin: req.GetOrigin(), MaxSize: req.GetMaxSize(), Owner: req.GetOwner(), Access: req.GetAccess(),
-		Keys: req.GetKeys(),
+		Keys: req.GetKeys(), Replaces: replaces,
 	}}})
 	return s.volumeReply(r.Volume, err)
 }

@@ -68,6 +68,19 @@ func (qs *quotas) mayHave(owner metadata.Owner, size block.ByteCount, volumes in
 	return nil
 }
 
+// ReplacesLevel is the first level at which CreateVolume names the volume that the new one replaces.
+const ReplacesLevel = 7
+
+// charge returns the size and the number of volumes that a new volume is checked for.
+// One that replaces a volume of the same owner is checked only for its growth, so that an
+// owner at the quota can roll back. The replaced volume counts until it is deleted.
+func charge(owner metadata.Owner, size block.ByteCount, replaced *Volume) (block.ByteCount, int) {
+	if replaced == nil || replaced.gone() || replaced.owner != owner {
+		return size, 1
+	}
+	return size - min(size, replaced.geometry.Size), 0
+}
+
 // held is what the volumes of each owner are together.
 func (qs *quotas) held() map[metadata.Owner]quota {
 	all := make(map[metadata.Owner]quota)

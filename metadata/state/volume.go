@@ -63,7 +63,7 @@ func (vs *volumes) createVolume(c *pb.CreateVolume) Result {
 	spec, err := metadata.SpecFromPB(&pb.CreateVolumeRequest{
 		Id: c.GetId(), Name: c.GetName(), Size: c.GetSize(), PgSize: c.GetPgSize(),
 		Copies: c.GetCopies(), WriteQuorum: c.GetWriteQuorum(), ReadQuorum: c.GetReadQuorum(), Origin: c.GetOrigin(),
-		MaxSize: c.GetMaxSize(), Owner: c.GetOwner(), Access: c.GetAccess(), Keys: c.GetKeys(),
+		MaxSize: c.GetMaxSize(), Owner: c.GetOwner(), Access: c.GetAccess(), Keys: c.GetKeys(), Replaces: c.GetReplaces(),
 	})
 	if err != nil {
 		return refused(err)
@@ -125,7 +125,8 @@ func (vs *volumes) MayCreate(spec metadata.VolumeSpec) error {
 	if owner == "" && source != nil {
 		owner = source.owner
 	}
-	if err := vs.mayHave(owner, spec.Geometry.Size, 1); err != nil {
+	size, count := charge(owner, spec.Geometry.Size, vs.byID[spec.Replaces])
+	if err := vs.mayHave(owner, size, count); err != nil {
 		return err
 	}
 	return vs.roomForVolume(spec.Name)

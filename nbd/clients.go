@@ -1,0 +1,49 @@
+package nbd
+
+import (
+	"crypto/x509"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/trust"
+)
+
+// Connected describes a connection that has opened an export.
+type Connected struct {
+	Caller
+	Name string // what the client calls itself, or empty
+	// Expires is when the client's certificate, or one that it sent with it, expires; zero without one.
+	Expires time.Time
+}
+
+// Connected returns the connections that are being served, in no particular order.
+func (s *Server) Connected() []Connected {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var all []Connected
+	for c := range s.mu.conns {
+		if c.phase == phaseServing { // its identity no longer changes
+			all = append(all, Connected{Caller: c.caller(), Name: c.export.Client, Expires: c.expires})
+		}
+	}
+	return all
+}
+
+// identify records who the client is from the certificates that it sent, its own first.
+func (c *conn) identify(certs []*x509.Certificate) {
+	if len(certs) == 0 {
+		return
+	}
+	c.certified, c.expires = trust.ClientID(certs[0]), certs[0].NotAfter
+	if name, ours := trust.NameIn(certs[0]); ours {
+		c.role = name.Role
+	}
+	for _, cert := range certs[1:] {
+		if cert.NotAfter.Before(c.expires) {
+			c.expires = cert.NotAfter
+		}
+	}
+	// A client that connects only briefly, such as a nightly copy, never shows in status.
+	if time.Until(c.expires) < trust.WarnBefore && c.srv.expiring.May() {
+		c.srv.cfg.Log.Warn("a client's certificate expires soon, and the client cannot connect after that; renew it", "client", c.client(), "certificate", c.certified, "expires", c.expires)
+	}
+}
