@@ -104,7 +104,7 @@ func (r *clusterRestore) restore(ctx context.Context, v saved) restoredJSON {
 		case err == nil:
 			err = block.Errorf(block.Exists, "the cluster has a volume of that name")
 		case errors.Is(err, block.NotFound):
-			restored, err = makeFrom(ctx, r.c, r.m, name, "", v, moment)
+			restored, err = makeFrom(ctx, r.c, r.m, name, metadata.Volume{}, v, moment)
 		}
 	}
 	if err != nil {

@@ -44,7 +44,7 @@ type backupWatch struct {
 	as      metadata.BackupTrouble // who tells it
 
 	lists  savedLists
-	listed []metadata.Volume // that have, or had, a list of their clients, or are encrypted
+	listed []metadata.Volume // all, as of the last list
 	closed []metadata.Volume // that may lack something in the store, as of the last list
 	until  time.Time         // when there is to be another one
 	missed bool              // the metadata service was told of volumes that the store lacks
@@ -156,7 +156,7 @@ func (w *backupWatch) lacking(ctx context.Context) ([]metadata.Volume, error) {
 		if err != nil {
 			return nil, err
 		}
-		w.listed = slices.DeleteFunc(slices.Clone(all), func(v metadata.Volume) bool { return v.Access == nil && v.Keys == nil })
+		w.listed = slices.Clone(all)
 		w.closed, w.until = all, time.Now().Add(listLasts*time.Duration(len(all)))
 	}
 	w.closed = slices.DeleteFunc(w.closed, func(v metadata.Volume) bool { return !w.seen.lacks(v) })

@@ -69,7 +69,7 @@ func restoreFrom(ctx context.Context, c *cli.Context, m *metadata.Client, find f
 	if err != nil {
 		return err
 	}
-	v, err := makeFrom(ctx, c, m, name, "", from, moment)
+	v, err := makeFrom(ctx, c, m, name, metadata.Volume{}, from, moment)
 	if err != nil {
 		return err
 	}
@@ -143,20 +143,27 @@ func specFrom(ctx context.Context, c *cli.Context, m *metadata.Client, name stri
 	stored := keys
 	living, unknown := m.Volume(ctx, from.at.ID.String())
 	if unknown == nil {
-		spec.Quorum, keys = living.Quorum, living.Keys
+		spec.Quorum, spec.Owner, keys = living.Quorum, living.Owner, living.Keys
 		if living.Access != nil { // the store hears of a change later
 			spec.Access = &metadata.Access{All: living.Access.All, Clients: living.Access.Clients}
 		}
-	} else if spec.Access, err = accessOf(ctx, from.at); err != nil {
-		return spec, err
+	} else {
+		if spec.Access, err = accessOf(ctx, from.at); err != nil {
+			return spec, err
+		}
+		owner, err := from.at.Owner(ctx)
+		if err != nil {
+			return spec, err
+		}
+		spec.Owner = metadata.Owner(owner)
 	}
 	err = inherit(ctx, c, &spec, &metadata.Volume{ID: from.at.ID, Name: from.name, Keys: keys}, stored, errors.Is(unknown, block.NotFound))
 	return spec, err
 }
 
 // makeFrom makes a volume with what a store has of a moment. As a rule it can be used at once.
-// called is what it is to be called soon, if that is another name.
-func makeFrom(ctx context.Context, c *cli.Context, m *metadata.Client, name, called string, from saved, at pack.Moment) (metadata.Volume, error) {
+// replaced is the volume whose name it is about to take, or the zero Volume.
+func makeFrom(ctx context.Context, c *cli.Context, m *metadata.Client, name string, replaced metadata.Volume, from saved, at pack.Moment) (metadata.Volume, error) {
 	below, err := from.history.View(at)
 	if err != nil {
 		return metadata.Volume{}, err
@@ -169,6 +176,8 @@ func makeFrom(ctx context.Context, c *cli.Context, m *metadata.Client, name, cal
 	if err != nil {
 		return metadata.Volume{}, err
 	}
+	spec.Replaces = replaced.ID
+	called := replaced.Name
 	create := func() (metadata.Volume, error) {
 		v, err := m.CreateVolume(ctx, spec)
 		if errors.Is(err, block.Unavailable) && ctx.Err() == nil && spec.Quorum == metadata.DefaultQuorum {

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -60,7 +61,7 @@ func rollbackVolume(ctx context.Context, c *cli.Context, m *metadata.Client) err
 		return err
 	}
 	former := untilName(v.Name, time.Now())
-	restored, err := makeFrom(ctx, c, m, "back-"+metadata.NewVolumeID().String()[:8], v.Name, saved, moment)
+	restored, err := makeFrom(ctx, c, m, "back-"+metadata.NewVolumeID().String()[:8], v, saved, moment)
 	if err != nil {
 		return err
 	}
@@ -68,7 +69,21 @@ func rollbackVolume(ctx context.Context, c *cli.Context, m *metadata.Client) err
 		return errors.Join(err, m.DeleteVolume(ctx, restored.ID.String(), true))
 	}
 	did(c, "volume %s is as it was at %s; what it was until now is volume %s", v.Name, bothTimes(moment.Time), former)
+	if overQuota(ctx, m, restored.Owner) {
+		did(c, "owner %s is now over its quota, so its volumes cannot grow and it gets no new ones. To free the space, run: sextant volume delete %s", restored.Owner, former)
+	}
 	return show(c, rolledBackJSON{former, moment.Time, v.Name}, func(*tabwriter.Writer) {})
+}
+
+// overQuota reports whether an owner is known to have more than its quota.
+func overQuota(ctx context.Context, m *metadata.Client, owner metadata.Owner) bool {
+	if owner == "" {
+		return false
+	}
+	all, err := m.Quotas(ctx)
+	return err == nil && slices.ContainsFunc(all, func(q metadata.Quota) bool {
+		return q.Owner == owner && (q.Size > 0 && q.HasSize > q.Size || q.Volumes > 0 && q.HasVolumes > q.Volumes)
+	})
 }
 
 type rolledBackJSON struct {

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"text/tabwriter"
 	"time"
 
@@ -21,7 +22,7 @@ func deleteVolumeCommand() *cli.Command {
 			boolFlag("force", "even if a gateway serves it"),
 			boolFlag("now", "delete its data, too, also of a volume that was deleted before"),
 		),
-		Action: admin([]string{"NAME"}, deleteVolume),
+		Action: adminFor([]string{"NAME"}, deleteVolume),
 	}
 }
 
@@ -40,10 +41,15 @@ func undeleteVolumeCommand() *cli.Command {
 // segment daemons have not heard that they are to drop their copies. In either case
 // who connects by the name from now on gets the volume that has it then.
 func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error {
-	v, err := toDelete(ctx, m, c.Args().First(), c.Bool("now"))
+	find, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	v, err := toDelete(find, m, c.Args().First(), c.Bool("now"))
 	if err != nil {
 		return err
 	}
+	unsaved := saveBeforeDelete(ctx, m, v)
+	ctx, cancel = context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
 	var crowded string
 	if v.PGs > 0 && !c.Bool("now") {
 		crowded = tooFull(ctx, m)
@@ -71,6 +77,13 @@ func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error
 			did(c, "its data may go at once, for %s; until then it can be had back: sextant volume undelete %s", crowded, v.Name)
 		default:
 			did(c, "for %s it can be had back: sextant volume undelete %s", span(stays), v.Name)
+		}
+		switch {
+		case unsaved == nil:
+		case stays > 0 && !v.Unsaved:
+			fmt.Fprintf(c.App.ErrWriter, "warning: its client list, owner and key holders could not be stored in the backup from here: %v. A running gateway stores them within a minute\n", unsaved)
+		default:
+			fmt.Fprintf(c.App.ErrWriter, "warning: its client list, owner and key holders could not be stored in the backup: %v. A restored volume may have earlier ones; check it with 'sextant volume show'\n", unsaved)
 		}
 	}()
 	if !c.Bool("force") || v.State == metadata.Closed {
