@@ -144,8 +144,13 @@ func startGateway(ctx context.Context, log *slog.Logger, client *metadata.Client
 	g.watch = &backupWatch{m: client, plan: plan, cluster: info.Cluster, archive: g.archive, seen: found, log: log, lists: savedLists{volume: client.Volume}, as: metadata.BackupTrouble{Gateway: name, Description: described}}
 	go g.watch.run(ctx)
 	check := &keyCheck{keys: ring, gateway: name, volumes: client.Volumes, clock: clock.Real()}
+	open := cfg.tls.openByDefault(g.listeners)
+	if open {
+		log.Warn("NBD clients are admitted without TLS or a certificate, because --certs is given without --tls; choose --tls require, or --tls on to keep admitting them")
+	}
 	g.reporter = gatewayReporter{client: client, id: name, address: g.addr(), log: log, notices: []func() []metadata.GatewayNotice{
 		check.notices,
+		func() []metadata.GatewayNotice { return clientNotices(g.server.Connected(), open, time.Now()) },
 		func() []metadata.GatewayNotice { return certificateNotices(cfg.tls.notes(client.Peers())) },
 	}}
 	g.reporter.start(check.run)

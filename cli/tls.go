@@ -19,13 +19,14 @@ import (
 type clientTLS struct {
 	folder   *trust.Folder
 	required bool
+	unchosen bool           // TLS is optional because the gateway has --certs and no --tls (L16)
 	hurry    chan os.Signal // SIGHUP, which would end the process otherwise
 }
 
 func clientTLSFlags() []cli.Flag {
 	return []cli.Flag{
 		stringFlag("tls-certificates", "", "folder with ca-cert.pem, server-cert.pem and server-key.pem for TLS with NBD clients (default: that of --certs)"),
-		stringFlag("tls", "", "off, on (for clients that ask for it) or require; default: require with --tls-certificates, on with --certs, else off"),
+		stringFlag("tls", "", "off, on (for clients that ask for it) or require; default: require with --tls-certificates, on with --certs (status then warns), else off"),
 		boolFlag("tls-anonymous", "let clients in that show no certificate"),
 	}
 }
@@ -33,10 +34,11 @@ func clientTLSFlags() []cli.Flag {
 // clientTLSOf reads the flags, and the certificates that they name.
 func clientTLSOf(c *cli.Context) (clientTLS, error) {
 	dir, mode, ours := c.String("tls-certificates"), c.String("tls"), c.String("certs")
+	unchosen := mode == "" && dir == "" && ours != ""
 	switch {
 	case mode == "" && dir != "":
 		mode = "require"
-	case mode == "" && ours != "":
+	case unchosen:
 		mode = "on" // clients who knew of no certificates go on
 	}
 	if dir == "" {
@@ -60,7 +62,7 @@ func clientTLSOf(c *cli.Context) (clientTLS, error) {
 	if err != nil {
 		return clientTLS{}, err
 	}
-	return clientTLS{folder, required, hurries()}, nil
+	return clientTLS{folder: folder, required: required, unchosen: unchosen, hurry: hurries()}, nil
 }
 
 // config is what package nbd takes.
