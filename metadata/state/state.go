@@ -51,6 +51,7 @@ import (
 //	   Revocations: the command ConfirmAccess; Attachment.caller and NoteAttachedRequest.access.
 //	   ChangeAccess sets Access.epoch only if it removes a right, and prunes VolumeRecord.attached.
 //	   Copies that are replaced in one step: the commands PlaceAgain and RebuildCopy.
+//	   Rollbacks that are checked only for their growth: CreateVolume.replaces.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is
