@@ -77,7 +77,10 @@ func TestL9StaleCopyOnAFullDiskIsRebuilt(t *testing.T) {
 			spoil(c)
 		}
 		var orders []steward.Rebuild
-		c.pass(10*time.Second, func(p steward.Plan) { orders = append(orders, p.Rebuild...) })
+		full := c.full
+		for _, c.full = range [][]block.NodeID{full, nil, full} { // a disk that refills gets no second rebuild at once
+			c.pass(3*time.Second, func(p steward.Plan) { orders = append(orders, p.Rebuild...) })
+		}
 		if spoil != nil && len(orders) > 0 || spoil == nil && (len(orders) != 1 || orders[0].Segment != c.group(0).Segments[0].ID) {
 			t.Errorf("%s: %+v", what, orders)
 		}

@@ -173,10 +173,11 @@ func (w *Watch) NoteReach(now time.Duration, gateway metadata.GatewayID, nodes [
 	if mutant.On(mutant.PlaceUnreached) {
 		return
 	}
+	greeted := len(zonesOf(nodes)) > 1 // in a single zone no daemon greets another
 	for i := range nodes {
 		n := &nodes[i]
 		m := w.nodes[n.ID]
-		n.Untried = m == nil || m.boot != n.Boot || m.reached == never || m.firstMiss != never
+		n.Untried = greeted && (m == nil || m.boot != n.Boot || m.reached == never || m.firstMiss != never)
 		n.Missed = w.missedBy(gateway, n.ID, now, w.times().Back)
 	}
 }

@@ -129,3 +129,16 @@ func TestL6HealthyNodesAreGreetedRarely(t *testing.T) {
 		t.Errorf("%d greetings for 21 nodes in 100 s", c.greetings)
 	}
 }
+
+// TestL6SingleZone: no daemon greets these nodes, so the one that a gateway happens to have reached is not preferred.
+func TestL6SingleZone(t *testing.T) {
+	c := newCluster(t, 0)
+	c.register("a1", "ma1")
+	c.register("a2", "ma2")
+	nodes := c.nodes()
+	c.w.See(c.now, nodes)
+	c.w.HearGateway(c.now, "g", metadata.Reached{Reached: []block.NodeID{"a1"}})
+	if c.w.NoteReach(c.now, "g", nodes); nodes[0].Untried != nodes[1].Untried {
+		t.Errorf("%+v", nodes)
+	}
+}

@@ -73,7 +73,8 @@ type memory struct {
 	zone block.Zone
 	reach
 	stalled time.Duration // when a change that copied to it was last cancelled for lack of progress
-	// rebuilt are the groups whose copies were rebuilt in place since its disk became full, the last one at rebuiltAt.
+	// rebuilt are the groups whose copies were rebuilt in place lately, the last one at rebuiltAt. They are not
+	// rebuilt again, even if the disk refills: donors give out trimmed blocks until their floors pass the TRIM.
 	rebuilt   []groupID
 	rebuiltAt time.Duration
 	// drags is since when its flushes take too long; until slowUntil its disk counts as slow (H27).
@@ -122,7 +123,7 @@ func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 			m.trouble, m.since = false, now
 		}
 		m.planned = n.Maintenance > 0
-		if !isFull(n) {
+		if now-m.rebuiltAt >= w.times().Patience {
 			m.rebuilt = nil
 		}
 		m.before = slices.DeleteFunc(m.before, func(s spell) bool { return s.to < now-w.times().Falls })
