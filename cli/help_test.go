@@ -37,7 +37,7 @@ var contract = map[string][]string{
 	"volume rollback": {"cluster-lost", "from", "metadata", "output", "time"}, "backup": nil, "backup check": {"metadata", "output"}, "backup flush": {"metadata", "output"}, "backup restore-cluster": {"cluster", "cluster-lost", "from", "metadata", "output", "time"},
 	"backup gc": {"dry-run", "metadata", "output"}, "inspect backup": {"output"},
 	"backup delete": {"force", "from", "metadata", "output"}, "backup list": {"from", "metadata", "output"}, "backup verify": {"from", "metadata", "output"}, "backup export": {"from", "metadata", "output", "time", "to"},
-	"pg trust":  {"all", "lost", "metadata", "output", "segment"},
+	"pg trust":  {"all", "all-volumes", "lost", "metadata", "output", "segment"},
 	"pg reduce": {"all", "cancel", "metadata", "output", "wait", "zone"}, "pg restore": {"all", "cancel", "metadata", "output", "wait"},
 	"status": {"check", "metadata", "output", "timeout", "wait"}, "cluster upgrade": {"metadata", "output"}, "cluster": nil,
 	"cluster remove-gateway": {"metadata"},

@@ -106,7 +106,7 @@ func pgCommand() *cli.Command {
 		{Name: "list", Usage: "list the placed groups of a volume", ArgsUsage: "VOLUME", Flags: adminFlags(), Action: admin([]string{"VOLUME"}, listGroups)},
 		{Name: "show", Usage: "show one group", ArgsUsage: "VOLUME INDEX", Flags: adminFlags(
 			boolFlag("digest", "compare the data of all copies as of one LSN; exit status 1 if they are not known to be equal"),
-			boolFlag("deep", "with --digest: read and hash all data, instead of comparing checksums"),
+			&cli.BoolFlag{Name: "deep", Usage: "with --digest: read and hash all data, instead of comparing checksums"},
 		), Action: adminFor([]string{"VOLUME", "INDEX"}, showGroup)},
 		{Name: "replace", Usage: "have a new segment take the place of another", ArgsUsage: "VOLUME INDEX", Flags: adminFlags(
 			stringFlag("segment", "", "the segment to be replaced: its id, or its node"),

@@ -1,13 +1,13 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"text/tabwriter"
 
 	"github.com/urfave/cli/v2"
@@ -22,8 +22,9 @@ import (
 type standJSON struct {
 	Node    string `json:"node"`
 	Segment string `json:"segment"`
-	State   string `json:"state"` // whole, doubted, silent
+	State   string `json:"state"` // whole, doubted, rebuilding, silent
 	SCL     string `json:"scl"`
+	Votes   bool   `json:"votes"` // false: the group goes on without it
 }
 
 func trustCommand() *cli.Command {
@@ -31,17 +32,22 @@ func trustCommand() *cli.Command {
 		Name: "trust", Usage: "declare a copy in doubt whole, when too few others are", ArgsUsage: "VOLUME INDEX|--all", Flags: adminFlags(
 			stringFlag("segment", "", "the copy: its node, or its id; without it only where all copies stand is shown"),
 			boolFlag("all", "the best copy of each group that cannot be opened otherwise"),
+			&cli.BoolFlag{Name: "all-volumes", Usage: "instead of VOLUME: like --all, for every volume, including idle ones and those in the trash"},
 			stringFlag("lost", "", "NODE[,...] whose copies are lost for good"),
 			boolFlag("force", "of an encrypted volume, though data keys are gone that the copy may need"),
 		),
 		Description: "Copies are in doubt when their disks have come back older, or have lost a part of their logs. With --lost a group also goes on with fewer copies than it takes to write.\n" +
-			"What was acknowledged and is on none of those that are left is lost then: so first bring back the disks as they were last, if there are any.",
+			"What was acknowledged and is on none of those that are left is lost then: so first bring back the disks as they were last, if there are any.\n" +
+			"Nodes named with --lost must be switched off: a gateway that still reaches them could serve stale data.",
 		Action: func(c *cli.Context) error {
+			all := c.Bool("all") || c.Bool("all-volumes")
 			switch {
-			case c.Bool("all") && c.String("segment") != "":
+			case all && c.String("segment") != "":
 				return usagef(c, "--all takes the best copy of each group, and no --segment")
-			case c.String("lost") != "" && c.String("segment") == "" && !c.Bool("all"):
+			case c.String("lost") != "" && c.String("segment") == "" && !all:
 				return usagef(c, "--lost says nothing by itself: name the copy to go on with (--segment), or --all for the best of each group")
+			case c.Bool("all-volumes"):
+				return adminFor(nil, trustAllVolumes)(c)
 			case c.Bool("all"):
 				return adminFor([]string{"VOLUME"}, trustAll)(c)
 			}
@@ -53,46 +59,74 @@ func trustCommand() *cli.Command {
 // truster asks where copies of a volume stand, and declares them whole.
 type truster struct {
 	m       *metadata.Client
-	cluster block.ClusterID
+	cluster metadata.ClusterInfo
 	volume  metadata.Volume
 	lost    []string // nodes
 	force   bool
 }
 
-func newTruster(ctx context.Context, c *cli.Context, m *metadata.Client) (*truster, error) {
-	v, err := m.Volume(ctx, c.Args().First())
+func newTruster(ctx context.Context, c *cli.Context, m *metadata.Client, volume string) (*truster, error) {
+	v, err := m.Volume(ctx, volume)
 	if err != nil {
 		return nil, err
 	}
 	info, err := m.ClusterInfo(ctx)
-	return &truster{m: m, cluster: info.Cluster, volume: v, lost: listOf(c, "lost"), force: c.Bool("force")}, err
+	return &truster{m: m, cluster: info, volume: v, lost: listOf(c, "lost"), force: c.Bool("force")}, err
 }
 
+// stands asks every copy of a group, whether it votes or not (L12).
 func (t *truster) stands(ctx context.Context, p *metadata.PGConfig) []contact.Copy {
-	q := contact.Comparison{Clock: clock.Real(), Certs: t.m.Peers(), Cluster: t.cluster, Volume: t.volume.ID, PG: p.Index}
-	for i, s := range p.Segments {
-		if p.Out(i) {
-			continue // it does not count (R29)
-		}
+	q := contact.Comparison{Clock: clock.Real(), Certs: t.m.Peers(), Cluster: t.cluster.Cluster, Volume: t.volume.ID, PG: p.Index}
+	for _, s := range p.Segments {
 		q.Copies = append(q.Copies, contact.Peer{Segment: s.ID, Node: s.Node, Disk: s.Disk, Address: s.Address})
 	}
 	return q.Stands(ctx)
 }
 
-// trust declares a copy whole; without a name the best one.
-func (t *truster) trust(ctx context.Context, p *metadata.PGConfig, copies []contact.Copy, name string) (trusts, error) {
-	if name == "" {
-		best := slices.MaxFunc(copies, func(a, b contact.Copy) int { return cmp.Compare(a.SCL, b.SCL) })
-		name = best.Segment.String()
+// plan decides how a group goes on. name, if not empty, is the copy that the operator wants
+// to go on with; none may have more. Error kinds: NotFound, and those of metadata.PlanTrust.
+func (t *truster) plan(p *metadata.PGConfig, copies []contact.Copy, name string) (metadata.TrustPlan, error) {
+	chosen := slices.IndexFunc(copies, func(c contact.Copy) bool { return name == string(c.Node) || name == c.Segment.String() })
+	if name != "" && chosen < 0 {
+		return metadata.TrustPlan{}, block.Errorf(block.NotFound, "the group has no copy %s", name)
 	}
-	d, err := trusted(copies, name, t.lost, t.volume.Quorum.Of(len(p.Sets[0])), p)
+	stands := make([]metadata.CopyStand, len(copies))
+	for i, c := range copies {
+		switch {
+		case c.Here:
+			stands[i] = metadata.CopyStand{Presence: metadata.CopyPresent, Damaged: c.Damaged, Hydrating: c.Hydrating, SCL: c.SCL, Readable: c.Readable}
+		case slices.Contains(t.lost, string(c.Node)):
+			stands[i].Presence = metadata.CopyLost
+		case errors.Is(c.Err, block.NotFound):
+			stands[i].Presence = metadata.CopyAbsent
+		}
+	}
+	plan, err := metadata.PlanTrust(p, t.volume.Quorum, stands, t.cluster.Level)
+	if err != nil || name == "" {
+		return plan, err
+	}
+	switch c, best := &copies[chosen], &copies[plan.Best]; {
+	case halfCopied(c):
+		return plan, block.Errorf(block.Held, "the copy on node %s was being rebuilt, and holds a mix of old and new blocks: declare the one on %s whole", c.Node, best.Node)
+	case !c.Here || c.SCL < best.SCL:
+		return plan, block.Errorf(block.Held, "the copy on node %s stands at %s, that on %s has more, %s: declare that one whole", c.Node, c.SCL, best.Node, best.SCL)
+	}
+	plan.Best = chosen
+	return plan, nil
+}
+
+func halfCopied(c *contact.Copy) bool { return c.Hydrating || c.Readable > c.SCL }
+
+// trust declares a copy whole; without a name the best one.
+func (t *truster) trust(ctx context.Context, p *metadata.PGConfig, copies []contact.Copy, name string) (metadata.TrustPlan, error) {
+	plan, err := t.plan(p, copies, name)
 	if err == nil && !t.force {
-		err = legible(&t.volume, p, &d.best)
+		err = legible(&t.volume, p, &copies[plan.Best])
 	}
 	if err != nil {
-		return d, err
+		return plan, err
 	}
-	return d, t.m.TrustGroup(ctx, t.volume.ID, p.Index, d.best.SCL, d.lost)
+	return plan, t.m.ApplyTrust(ctx, t.volume.ID, p, plan)
 }
 
 func trustCopy(ctx context.Context, c *cli.Context, m *metadata.Client) error {
@@ -100,7 +134,7 @@ func trustCopy(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err != nil {
 		return err
 	}
-	t, err := newTruster(ctx, c, m)
+	t, err := newTruster(ctx, c, m, volume)
 	if err != nil {
 		return err
 	}
@@ -110,71 +144,155 @@ func trustCopy(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	}
 	copies, name := t.stands(ctx, &p), c.String("segment")
 	if name == "" {
-		out := stands(copies)
+		out := stands(&p, copies)
 		return show(c, out, func(w *tabwriter.Writer) { standTable(w, out) })
 	}
-	d, err := t.trust(ctx, &p, copies, name)
+	plan, err := t.trust(ctx, &p, copies, name)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.App.ErrWriter, "the copy on node %s counts as whole in some seconds, and the others when they have what it has, %s\n", d.best.Node, d.best.SCL)
-	if len(d.lost) > 0 {
-		fmt.Fprintf(c.App.ErrWriter, "the group goes on with %d of %d copies; %s\n", len(copies)-len(d.lost), len(copies), t.next())
+	fmt.Fprintf(c.App.ErrWriter, "the copy on node %s counts as whole in some seconds, and the others when they have what it has, %s\n", copies[plan.Best].Node, plan.Reached)
+	if len(plan.Lost) > 0 {
+		fmt.Fprintf(c.App.ErrWriter, "the group goes on with %d of %d copies; %s\n", len(copies)-len(plan.Lost), len(copies), t.next())
 	}
+	var sum trustSummary
+	sum.add(&p, plan)
+	sum.warn(c.App.ErrWriter, t.volume.Name)
 	return nil
 }
 
 // next is what has to be done about groups that go on without lost copies.
 func (t *truster) next() string {
+	if t.volume.Deleting {
+		return "the volume is in the trash; if you undelete it, run: sextant pg restore VOLUME --all"
+	}
 	return fmt.Sprintf("clients connect again; replace the lost copies (sextant pg replace), then: sextant pg restore %s --all", t.volume.Name)
+}
+
+// trustSummary adds up what was done to the groups of a volume.
+type trustSummary struct {
+	done, givenUp   int
+	atRisk          []block.PGIndex
+	joined, rebuilt []string // nodes
+}
+
+func (s *trustSummary) add(p *metadata.PGConfig, plan metadata.TrustPlan) {
+	s.done++
+	if len(plan.Lost) > 0 {
+		s.givenUp++
+	}
+	if plan.AtRisk {
+		s.atRisk = append(s.atRisk, p.Index)
+	}
+	for _, i := range plan.Joined {
+		s.joined = append(s.joined, string(p.Segments[i].Node))
+	}
+	for _, i := range plan.Rebuild {
+		s.rebuilt = append(s.rebuilt, string(p.Segments[i].Node))
+	}
+}
+
+// warn prints the consequences that the operator did not ask for.
+func (s *trustSummary) warn(w io.Writer, volume string) {
+	list := func(nodes []string) string {
+		return strings.Join(slices.Compact(slices.Sorted(slices.Values(nodes))), ", ")
+	}
+	if len(s.joined) > 0 {
+		fmt.Fprintf(w, "copies on %s did not vote, and do from now on: keep these nodes running\n", list(s.joined))
+	}
+	if len(s.rebuilt) > 0 {
+		fmt.Fprintf(w, "warning: copies on %s held a mix of old and new blocks; they were discarded, and will be rebuilt from the others\n", list(s.rebuilt))
+	}
+	if len(s.atRisk) > 0 {
+		fmt.Fprintf(w, "warning: the newest acknowledged writes may be lost in %s of volume %s (first: group %v), because every copy that had them may be lost or in doubt. Check the file system before you use it\n",
+			block.Counted(len(s.atRisk), "group"), volume, s.atRisk[0])
+	}
 }
 
 // trustAll declares the best copy whole of each group that needs it. It fails if one cannot
 // be helped so.
 func trustAll(ctx context.Context, c *cli.Context, m *metadata.Client) error {
-	t, err := newTruster(ctx, c, m)
+	t, err := newTruster(ctx, c, m, c.Args().First())
 	if err != nil {
 		return err
 	}
-	groups, err := m.AllPGs(ctx, t.volume.ID.String(), 0)
+	sum, groups, err := t.trustGroups(ctx)
+	if groups > 0 || err == nil {
+		t.report(c.App.ErrWriter, sum, groups)
+	}
+	return err
+}
+
+// trustAllVolumes is trustAll for every volume. One that fails does not stop the others.
+func trustAllVolumes(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+	volumes, err := m.Volumes(ctx)
 	if err != nil {
 		return err
 	}
-	results, givenUp := make([]error, len(groups)), atomic.Int32{}
+	volumes = slices.DeleteFunc(volumes, func(v metadata.Volume) bool { return v.Gone() })
+	changed, failed := 0, []error(nil)
+	for _, v := range volumes {
+		t, err := newTruster(ctx, c, m, v.ID.String())
+		if err == nil && (!v.Deleting || t.cluster.Level >= metadata.SurvivorsLevel) {
+			var sum trustSummary
+			var groups int
+			if sum, groups, err = t.trustGroups(ctx); sum.done > 0 {
+				changed++
+				fmt.Fprintf(c.App.ErrWriter, "volume %s: ", v.Name)
+				t.report(c.App.ErrWriter, sum, groups)
+			}
+		}
+		if err != nil {
+			failed = append(failed, block.Wrap(block.KindOf(err), err, "volume %s", v.Name))
+		}
+	}
+	fmt.Fprintf(c.App.ErrWriter, "checked %s: %d changed, %d failed\n", block.Counted(len(volumes), "volume"), changed, len(failed))
+	return errors.Join(failed...)
+}
+
+// trustGroups declares the best copy whole of each group of the volume that needs it, and
+// returns how many groups there are. If some fail, the summary covers the others.
+func (t *truster) trustGroups(ctx context.Context) (sum trustSummary, total int, err error) {
+	groups, err := t.m.AllPGs(ctx, t.volume.ID.String(), 0)
+	if err != nil {
+		return sum, 0, err
+	}
+	plans, results := make([]metadata.TrustPlan, len(groups)), make([]error, len(groups))
 	var asked sync.WaitGroup
 	turns := make(chan struct{}, trustAtOnce)
 	for i := range groups {
 		turns <- struct{}{}
 		asked.Go(func() {
-			var d trusts
-			d, results[i] = t.trust(ctx, &groups[i], t.stands(ctx, &groups[i]), "")
-			if results[i] == nil && len(d.lost) > 0 {
-				givenUp.Add(1)
-			}
+			plans[i], results[i] = t.trust(ctx, &groups[i], t.stands(ctx, &groups[i]), "")
 			<-turns
 		})
 	}
 	asked.Wait()
-	done, failed, first := 0, 0, error(nil)
+	failed, first := 0, error(nil)
 	for i, err := range results {
 		switch {
 		case err == nil:
-			done++
-		case !errors.Is(err, errNoNeed):
+			sum.add(&groups[i], plans[i])
+		case !errors.Is(err, metadata.ErrNoTrustNeeded):
 			failed++
 			if first == nil {
 				first = block.Wrap(block.KindOf(err), err, "group %v", groups[i].Index)
 			}
 		}
 	}
-	fmt.Fprintf(c.App.ErrWriter, "of %s %d had too few copies that are not in doubt; the best of each counts as whole in some seconds\n", block.Counted(len(groups), "group"), done)
-	if n := int(givenUp.Load()); n > 0 {
-		fmt.Fprintf(c.App.ErrWriter, "%s without copies that are lost; %s\n", map[bool]string{true: "1 group goes on", false: fmt.Sprintf("%d groups go on", n)}[n == 1], t.next())
-	}
 	if failed > 0 {
-		return block.Wrap(block.KindOf(first), first, "%s cannot be helped so, the first", block.Counted(failed, "group"))
+		err = block.Wrap(block.KindOf(first), first, "%s cannot be helped so, the first", block.Counted(failed, "group"))
 	}
-	return nil
+	return sum, len(groups), err
+}
+
+// report prints what trustGroups has done.
+func (t *truster) report(w io.Writer, sum trustSummary, groups int) {
+	fmt.Fprintf(w, "of %s %d had too few copies that are not in doubt; the best of each counts as whole in some seconds\n", block.Counted(groups, "group"), sum.done)
+	if n := sum.givenUp; n > 0 {
+		fmt.Fprintf(w, "%s without copies that are lost; %s\n", map[bool]string{true: "1 group goes on", false: fmt.Sprintf("%d groups go on", n)}[n == 1], t.next())
+	}
+	sum.warn(w, t.volume.Name)
 }
 
 // legible refuses a copy that may have blocks which nobody can decrypt any more: it was last written before all data had
@@ -190,60 +308,14 @@ func legible(v *metadata.Volume, p *metadata.PGConfig, best *contact.Copy) error
 // is lost may take seconds not to answer.
 const trustAtOnce = 32
 
-// errNoNeed is why no copy has to be declared whole.
-var errNoNeed = block.Errorf(block.Held, "the group is opened without that")
-
-// trusts is what is to be declared of a group.
-type trusts struct {
-	best contact.Copy      // is whole
-	lost []block.SegmentID // the group goes on without them, though it cannot write so (R30)
-}
-
-// trusted finds the copy that is to be declared whole, if there is need and nothing is
-// better: of q's read quorum one is in doubt, or none has what the group had reached when the
-// metadata service was lost, or so many copies are lost that the rest is no write quorum. Error
-// kinds: NotFound, Held, Unavailable.
-func trusted(copies []contact.Copy, name string, lost []string, q metadata.Quorum, p *metadata.PGConfig) (d trusts, err error) {
-	chosen := slices.IndexFunc(copies, func(c contact.Copy) bool { return name == string(c.Node) || name == c.Segment.String() })
-	if chosen < 0 {
-		return d, block.Errorf(block.NotFound, "the group has no copy %s", name)
-	}
-	d.best = copies[chosen]
-	whole, silent := 0, []block.SegmentID(nil)
-	var most block.LSN // of those that are whole
-	for _, c := range copies {
-		switch {
-		case !c.Here && !slices.Contains(lost, string(c.Node)):
-			return d, block.Errorf(block.Unavailable, "node %s does not answer, and its copy may be whole: start it first; if it is lost for good, say so: --lost %s", c.Node, c.Node)
-		case !c.Here:
-			silent = append(silent, c.Segment)
-		case !c.Damaged:
-			whole++
-			most = max(most, c.SCL)
-		}
-	}
-	d.lost = silent
-	switch {
-	case len(silent) == len(copies):
-		return d, block.Errorf(block.Unavailable, "no copy is left")
-	case len(copies)-len(silent) < q.Write:
-	case p.GivenUp > 0 && len(silent) > 0: // the next opening may wait for these, too
-	case whole >= q.Read && most >= p.Reached:
-		return d, block.Wrap(block.Held, errNoNeed, "%d copies are not in doubt", whole)
-	}
-	for _, c := range copies {
-		if c.SCL > d.best.SCL || !d.best.Here {
-			return d, block.Errorf(block.Held, "the copy on node %s stands at %s, that on %s has more, %s: declare that one whole", d.best.Node, d.best.SCL, c.Node, c.SCL)
-		}
-	}
-	return d, nil
-}
-
-func stands(copies []contact.Copy) []standJSON {
+func stands(p *metadata.PGConfig, copies []contact.Copy) []standJSON {
 	out := []standJSON{}
 	for i := range copies {
 		c := &copies[i]
-		j := standJSON{Node: string(c.Node), Segment: c.Segment.String(), State: "whole", SCL: c.SCL.String()}
+		j := standJSON{Node: string(c.Node), Segment: c.Segment.String(), State: "whole", SCL: c.SCL.String(), Votes: !p.Out(i)}
+		if halfCopied(c) {
+			j.State = "rebuilding"
+		}
 		if c.Damaged {
 			j.State = "doubted"
 		}
@@ -256,8 +328,8 @@ func stands(copies []contact.Copy) []standJSON {
 }
 
 func standTable(w *tabwriter.Writer, all []standJSON) {
-	row(w, "NODE", "SEGMENT", "STATE", "SCL")
+	row(w, "NODE", "SEGMENT", "STATE", "SCL", "VOTES")
 	for _, s := range all {
-		row(w, s.Node, s.Segment, s.State, dash(s.SCL))
+		row(w, s.Node, s.Segment, s.State, dash(s.SCL), yesNo(s.Votes))
 	}
 }

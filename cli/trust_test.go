@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -41,9 +42,52 @@ func TestD3TrustOnlyTheBestCopyInNeed(t *testing.T) {
 		{"all are whole, and the group was further", []contact.Copy{best, whole, down}, "a", []string{"c"}, block.Unknown, 6, 1},
 		{"all are whole, and the rest is only down", []contact.Copy{best, whole, down}, "a", nil, block.Unavailable, 6, 0},
 	} {
-		d, err := trusted(c.copies, c.name, c.lost, metadata.Quorum{Copies: 3, Write: 2, Read: 2}, &metadata.PGConfig{Reached: c.reached})
-		if block.KindOf(err) != c.want || err == nil && (d.best.Node != "a" || len(d.lost) != c.givenUp) {
+		p := groupOf(c.copies, len(c.copies))
+		p.Reached = c.reached
+		tr := truster{lost: c.lost, cluster: metadata.ClusterInfo{Level: metadata.Level}, volume: metadata.Volume{Quorum: metadata.Quorum{Copies: 3, Write: 2, Read: 2}}}
+		d, err := tr.plan(p, c.copies, c.name)
+		if block.KindOf(err) != c.want || err == nil && (c.copies[d.Best].Node != "a" || len(d.Lost) != c.givenUp) {
 			t.Errorf("%s: %v, %v", c.why, d, err)
+		}
+	}
+}
+
+// groupOf is a group of these copies, of which the first few vote.
+func groupOf(copies []contact.Copy, voters int) *metadata.PGConfig {
+	p := &metadata.PGConfig{Sets: [][]int{nil}}
+	for i, c := range copies {
+		p.Segments = append(p.Segments, metadata.Segment{Node: c.Node})
+		if i < voters {
+			p.Sets[0] = append(p.Sets[0], i)
+		}
+	}
+	return p
+}
+
+func TestL12OperatorIsWarned(t *testing.T) {
+	on := func(node block.NodeID) contact.Peer { return contact.Peer{Node: node} }
+	copies := []contact.Copy{
+		{Peer: on("a1")}, {Peer: on("a2")}, {Peer: on("b1")}, {Peer: on("b2"), Here: true, SCL: 5},
+		{Peer: on("c1"), Here: true, SCL: 100, Readable: 150}, {Peer: on("c2"), Here: true, SCL: 90},
+	}
+	p := groupOf(copies, 4)
+	tr := truster{lost: []string{"a1", "a2", "b1"}, cluster: metadata.ClusterInfo{Level: metadata.Level}, volume: metadata.Volume{Quorum: metadata.Quorum{Copies: 6, Write: 4, Read: 3}}}
+	for _, name := range []string{"b2", "c1"} {
+		if _, err := tr.plan(p, copies, name); block.KindOf(err) != block.Held || !strings.Contains(err.Error(), "c2") {
+			t.Errorf("going on with %s: %v", name, err)
+		}
+	}
+	plan, err := tr.plan(p, copies, "c2")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var sum trustSummary
+	var out strings.Builder
+	sum.add(p, plan)
+	sum.warn(&out, "v")
+	for _, want := range []string{"copies on c2 did not vote", "warning: copies on c1 held a mix", "warning: the newest acknowledged writes may be lost in 1 group of volume v"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%q is missing in:\n%s", want, out.String())
 		}
 	}
 }

@@ -118,6 +118,17 @@ func (c *ClusterCalls) TrustGroup(ctx context.Context, v block.VolumeID, pg bloc
 	return err
 }
 
+// ApplyTrust carries out a plan that PlanTrust made for group p of a volume. Error kinds: those of
+// TrustGroup; Stale: the group has changed since; Version.
+func (c *ClusterCalls) ApplyTrust(ctx context.Context, v block.VolumeID, p *PGConfig, plan TrustPlan) error {
+	ids := func(copies []int) [][]byte { return mapped(p.SegmentIDs(copies), IDToPB) }
+	_, err := call(ctx, c.link, pb.MetadataClient.TrustGroup, &pb.TrustGroupRequest{
+		Volume: IDToPB(v), Pg: uint32(p.Index), Membership: uint32(p.Membership), Scl: uint64(plan.Reached),
+		Lost: ids(plan.Lost), Rebuild: ids(plan.Rebuild), Voters: ids(plan.Voters),
+	})
+	return err
+}
+
 // ListCopies lists a daemon's segments to a member that begins anew, in parts.
 func (c *DaemonCalls) ListCopies(ctx context.Context, l Listing) error {
 	all := l.Copies

@@ -18,7 +18,11 @@ import (
 func (w *World) giveUpCopies(until time.Duration) {
 	i, g := w.rng.IntN(w.faults.Groups), w.gateways.newest()
 	cfg, placed := w.meta.config(i)
-	if !placed || cfg.Joint() || cfg.Reduced() || g == nil {
+	if placed && (cfg.Reduced() || cfg.Restoring()) {
+		w.giveUpVoters(i, cfg, until)
+		return
+	}
+	if !placed || cfg.Joint() || g == nil {
 		return
 	}
 	order := w.rng.Perm(len(cfg.Segments))
@@ -55,6 +59,67 @@ func (w *World) takesForLost(i int, cfg metadata.PGConfig, lost []int, until tim
 		return still
 	})
 	return true
+}
+
+// giveUpVoters has a group that goes on without a zone lose so many voters that it cannot write,
+// or even a whole write quorum. The operator decides as pg trust --lost does. That must lose
+// nothing as long as any survivor, voter or not, has what was committed (L12).
+//
+// Lost nodes must stay off. Here they come back, so the gateways that know them are ended instead.
+func (w *World) giveUpVoters(i int, cfg metadata.PGConfig, until time.Duration) {
+	voters := slices.Clone(cfg.Sets[0])
+	w.rng.Shuffle(len(voters), func(a, b int) { voters[a], voters[b] = voters[b], voters[a] })
+	q := whole.Of(len(voters))
+	lost := voters[:pick(w.rng, q.Read, q.Write)]
+	if _, ok := w.planTrust(i, cfg, lost); !ok {
+		return
+	}
+	for _, k := range lost {
+		w.nodes.of(cfg.Segments[k]).crash(until - w.now + time.Second)
+	}
+	w.after(w.meta.trip(w.rng.IntN(zones)), func() {
+		plan, ok := w.planTrust(i, cfg, lost)
+		if now, _ := w.meta.config(i); !ok || now.Membership != cfg.Membership {
+			return
+		}
+		c := &pb.GiveUp{Volume: volume[:], Pg: uint32(i), Membership: uint32(cfg.Membership), Reached: uint64(plan.Reached)}
+		for _, id := range cfg.SegmentIDs(slices.Concat(plan.Lost, plan.Rebuild)) {
+			c.Lost = append(c.Lost, id[:])
+		}
+		for _, id := range cfg.SegmentIDs(plan.Voters) {
+			c.Voters = append(c.Voters, id[:])
+		}
+		if w.meta.state.Level() < metadata.SurvivorsLevel {
+			w.meta.must(&pb.Command{Body: &pb.Command_SetLevel{SetLevel: &pb.SetLevel{Level: metadata.SurvivorsLevel}}})
+		}
+		w.Count.GivenUp++
+		w.meta.decide(i, &pb.Command{Body: &pb.Command_GiveUp{GiveUp: c}})
+		for _, g := range slices.Clone(w.gateways.all) {
+			g.kill()
+		}
+	})
+}
+
+// planTrust runs the real decision for a group that has lost some copies. It reports false unless
+// all others are up and undamaged, and one that is not half copied has what was committed.
+func (w *World) planTrust(i int, cfg metadata.PGConfig, lost []int) (metadata.TrustPlan, bool) {
+	stands, survives := make([]metadata.CopyStand, len(cfg.Segments)), false
+	for k, s := range cfg.Segments {
+		n := w.nodes.of(s)
+		r := n.replica(s.ID)
+		switch {
+		case slices.Contains(lost, k):
+			stands[k].Presence = metadata.CopyLost
+		case n.down || n.gone || n.failed || n.hurt() || n.owes() || n.forgotten.unnoticed() || r == nil || r.core == nil:
+			return metadata.TrustPlan{}, false
+		default:
+			c := metadata.CopyStand{Presence: metadata.CopyPresent, Hydrating: r.hydration.On, SCL: r.chain.SCL(), Readable: r.hydration.Lowest(r.chain.Floor())}
+			stands[k] = c
+			survives = survives || !c.Hydrating && c.Readable <= c.SCL && c.SCL >= w.oracle.groups[i].tip
+		}
+	}
+	plan, err := metadata.PlanTrust(&cfg, whole, stands, metadata.SurvivorsLevel)
+	return plan, survives && err == nil
 }
 
 // rest is how far the best of a group's copies is but for those lost, if all the others count

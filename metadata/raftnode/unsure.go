@@ -119,10 +119,11 @@ func (s *forCluster) TrustGroup(ctx context.Context, req *pb.TrustGroupRequest) 
 		return nil, err
 	}
 	scl := block.LSN(req.GetScl())
-	settles := len(req.GetLost()) > 0 || scl < pg.Reached || pg.GivenUp > 0
+	givesUp := len(req.GetLost()) > 0 || len(req.GetVoters()) > 0
+	settles := givesUp || scl < pg.Reached || pg.GivenUp > 0
 	switch {
 	case !placed:
-	case len(req.GetLost()) > 0:
+	case givesUp:
 		if err := s.giveUp(ctx, &pg, req); err != nil {
 			return nil, err
 		}
@@ -145,6 +146,13 @@ func (s *forCluster) giveUp(ctx context.Context, pg *metadata.PGConfig, req *pb.
 	if level := s.level(); level < state.GiveUpLevel {
 		return block.Errorf(block.Version, "this needs level %d, the cluster is at level %d: upgrade all metadata members (sextant cluster upgrade)", state.GiveUpLevel, level)
 	}
+	c := &pb.GiveUp{Volume: req.GetVolume(), Pg: req.GetPg(), Membership: uint32(pg.Membership), Lost: req.GetLost(), Reached: req.GetScl()}
+	if len(req.GetVoters()) > 0 {
+		if err := s.needs("choosing the copies that vote", metadata.SurvivorsLevel); err != nil {
+			return err
+		}
+		c.Membership, c.Voters, c.Lost = req.GetMembership(), req.GetVoters(), slices.Concat(req.GetLost(), req.GetRebuild())
+	}
 	for _, n := range s.nodes(false) {
 		for _, seg := range pg.Segments {
 			if seg.Node == n.ID && n.Up && slices.ContainsFunc(req.GetLost(), func(id []byte) bool { return bytes.Equal(id, seg.ID[:]) }) {
@@ -152,9 +160,7 @@ func (s *forCluster) giveUp(ctx context.Context, pg *metadata.PGConfig, req *pb.
 			}
 		}
 	}
-	_, err := s.propose(ctx, &pb.Command{Event: done("order", "group %v of volume %s goes on without %d copies that are lost", pg.Index, block.VolumeID(req.GetVolume()), len(req.GetLost())), Body: &pb.Command_GiveUp{GiveUp: &pb.GiveUp{
-		Volume: req.GetVolume(), Pg: req.GetPg(), Membership: uint32(pg.Membership), Lost: req.GetLost(), Reached: req.GetScl(),
-	}}})
+	_, err := s.propose(ctx, &pb.Command{Event: done("order", "group %v of volume %s goes on without %d copies that are lost", pg.Index, block.VolumeID(req.GetVolume()), len(req.GetLost())), Body: &pb.Command_GiveUp{GiveUp: c}})
 	return err
 }
 

@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
@@ -37,21 +38,24 @@ func (g *group) succeed(i int) {
 // one opens the group with the rest. A command that was carried out already gives what is
 // there. Error kinds: Invalid, NotFound, Stale, Held.
 func (vs *volumes) giveUp(c *pb.GiveUp) Result {
-	lost := make(map[block.SegmentID]bool)
-	for _, raw := range c.GetLost() {
-		id, err := metadata.IDFromPB[block.SegmentID]("segment", raw)
-		if err != nil {
-			return refused(err)
-		}
-		lost[id] = true
+	lost, err := segmentSet(c.GetLost())
+	if err != nil {
+		return refused(err)
 	}
-	v, err := vs.writersVolume(c.GetVolume())
+	find := vs.writersVolume
+	if len(c.GetVoters()) > 0 {
+		find = vs.keptVolume // a volume in the trash can be undeleted, so it needs its data, too
+	}
+	v, err := find(c.GetVolume())
 	if err != nil {
 		return refused(block.Errorf(block.NotFound, "group %d is not placed", c.GetPg()))
 	}
 	g := v.group(block.PGIndex(c.GetPg()))
 	if g == nil {
 		return refused(block.Errorf(block.NotFound, "group %d is not placed", c.GetPg()))
+	}
+	if len(c.GetVoters()) > 0 {
+		return g.regroup(c, lost)
 	}
 	voting, rest := everyone(len(g.segments)), []uint8(nil)
 	if g.reduced() {
@@ -66,17 +70,131 @@ func (vs *volumes) giveUp(c *pb.GiveUp) Result {
 	case len(rest) == len(voting): // they have successors
 		return Result{PG: g.view()}
 	case m != g.membership:
-		return refused(block.Errorf(block.Stale, "volume %s, group %v is at membership epoch %d, the command quotes %d: it was changed meanwhile", v.name, g.index, g.membership, m))
+		return refused(g.changedSince(m))
 	case g.joint():
 		return refused(block.Errorf(block.Held, "volume %s, group %v is being changed: cancel that first (sextant pg replace %s %d --cancel)", v.name, g.index, v.name, g.index))
 	case len(rest) == 0:
 		return refused(block.Errorf(block.Invalid, "volume %s, group %v: no copy is left", v.name, g.index))
 	}
-	g.reached, g.own = block.LSN(c.GetReached()), false
 	if len(rest) < v.quorum.Of(len(voting)).Write {
 		g.takeOut(rest)
 		g.givenUp = v.epoch
 	}
+	return g.goOnWithout(lost, block.LSN(c.GetReached()))
+}
+
+// regroup is giveUp for a command that names the voters (L12). They may include copies that
+// were left out, which count for data from now on. A change that is under way ends.
+func (g *group) regroup(c *pb.GiveUp, lost map[block.SegmentID]bool) Result {
+	v := g.volume
+	voters, err := segmentSet(c.GetVoters())
+	if err != nil {
+		return refused(err)
+	}
+	if v.cluster.level < metadata.SurvivorsLevel {
+		return refused(block.Errorf(block.Version, "choosing the copies that vote needs level %d", metadata.SurvivorsLevel))
+	}
+	if m := block.MembershipEpoch(c.GetMembership()); m != g.membership {
+		if m < g.membership && g.regrouped(voters, lost, block.LSN(c.GetReached())) {
+			return Result{PG: g.view()}
+		}
+		return refused(g.changedSince(m))
+	}
+	before, chosen := g.voting(), g.indexesOf(voters)
+	same := len(chosen) == len(before) && includes(before, chosen)
+	if err := g.checkVoters(chosen, len(voters), lost, same); err != nil {
+		return refused(err)
+	}
+	switch {
+	case !g.joint():
+	case g.smaller() == nil && !includes(before, chosen):
+		g.settle(g.sets[1]) // the new copy of a replacement has the most data
+	default:
+		g.settle(before)
+	}
+	if !same {
+		chosen = g.indexesOf(voters)
+		for _, i := range chosen {
+			g.segments[i].hydrated = true
+		}
+		if g.takeOut(chosen); len(chosen) == len(g.segments) {
+			g.sets = nil
+		}
+		g.givenUp = v.epoch
+	}
+	return g.goOnWithout(lost, block.LSN(c.GetReached()))
+}
+
+// checkVoters validates a choice of voters, of which the command named so many. If the set
+// stays the same, a write quorum of it must be left. Error kind: Invalid.
+func (g *group) checkVoters(chosen []uint8, named int, lost map[block.SegmentID]bool, same bool) error {
+	left, need := 0, len(chosen)
+	for _, i := range chosen {
+		if !lost[g.segments[i].id] {
+			left++
+		}
+	}
+	if same {
+		need = g.volume.quorum.Of(len(chosen)).Write
+	}
+	why := ""
+	switch {
+	case len(chosen) != named:
+		why = "are not all its copies"
+	case left < need:
+		why = "include copies that are given up"
+	case g.joint() && !includes(g.sets[0], chosen) && !includes(g.sets[1], chosen):
+		why = "include both a copy and its replacement"
+	default:
+		return nil
+	}
+	return block.Errorf(block.Invalid, "volume %s, group %v: the voters %s", g.volume.name, g.index, why)
+}
+
+// regrouped reports whether the group is as a command with these arguments leaves it.
+func (g *group) regrouped(voters, lost map[block.SegmentID]bool, reached block.LSN) bool {
+	return !g.joint() && g.reached == reached && len(g.indexesOf(lost)) == 0 &&
+		len(g.voting()) == len(voters) && includes(g.voting(), g.indexesOf(voters))
+}
+
+// voting returns the quorum set, or the old one during a change.
+func (g *group) voting() []uint8 {
+	if g.sets == nil {
+		return everyone(len(g.segments))
+	}
+	return g.sets[0]
+}
+
+func (g *group) indexesOf(ids map[block.SegmentID]bool) []uint8 {
+	return slices.DeleteFunc(everyone(len(g.segments)), func(i uint8) bool { return !ids[g.segments[i].id] })
+}
+
+func includes(set, members []uint8) bool {
+	return !slices.ContainsFunc(members, func(i uint8) bool { return !slices.Contains(set, i) })
+}
+
+// segmentSet decodes segment ids. Error kind: Invalid.
+func segmentSet(raw [][]byte) (map[block.SegmentID]bool, error) {
+	ids := make(map[block.SegmentID]bool)
+	for _, r := range raw {
+		id, err := metadata.IDFromPB[block.SegmentID]("segment", r)
+		if err != nil {
+			return nil, err
+		}
+		ids[id] = true
+	}
+	return ids, nil
+}
+
+func (g *group) changedSince(m block.MembershipEpoch) error {
+	return block.Errorf(block.Stale, "volume %s, group %v is at membership epoch %d, the command quotes %d: it was changed meanwhile", g.volume.name, g.index, g.membership, m)
+}
+
+// goOnWithout gives the lost segments their successors and closes the volume. The next opening
+// has to find reached.
+func (g *group) goOnWithout(lost map[block.SegmentID]bool, reached block.LSN) Result {
+	v := g.volume
+	g.reached, g.own = reached, false
 	for i := range g.segments {
 		if lost[g.segments[i].id] {
 			g.succeed(i)

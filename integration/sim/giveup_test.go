@@ -1,0 +1,28 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+)
+
+// TestL12VotersOfAReducedGroupAreLost: a group goes on without a zone, which catches up by
+// gossip, and then loses voters. What any survivor has must be found.
+func TestL12VotersOfAReducedGroupAreLost(t *testing.T) {
+	times := 0
+	for seed := range uint64(pastWorlds) {
+		w := newWorld(seed, false, func(f *Faults, rng *rand.Rand) {
+			f.Groups, f.Chaos = 1, [chaosKinds]pace{}
+			f.Chaos[crashNode] = pace{between(rng, 300*time.Millisecond, 2*time.Second), time.Second}
+			f.Chaos[reduceGroup] = pace{between(rng, 300*time.Millisecond, 2*time.Second), 0}
+			f.Chaos[giveUpCopies] = pace{between(rng, time.Second, 3*time.Second), between(rng, time.Second, 3*time.Second)}
+		})
+		if err := w.Run(); err != nil {
+			t.Fatalf("world %d: %v\n%v", seed, err, w.faults)
+		}
+		times += w.Count.GivenUp
+	}
+	if times < pastWorlds/2 {
+		t.Errorf("in %d worlds copies were given up %d times", pastWorlds, times)
+	}
+}

@@ -1,0 +1,226 @@
+package metadata
+
+import (
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+)
+
+// SurvivorsLevel is the first level at which giving up copies can make others voters, and
+// rebuild those that are half copied (L12).
+const SurvivorsLevel = 7
+
+// Presence says whether a copy answered when it was asked where it stands.
+type Presence uint8
+
+// The kinds of presence.
+const (
+	CopySilent  Presence = iota // its node did not answer
+	CopyLost                    // it did not answer, and the operator has declared its node lost
+	CopyAbsent                  // its node answered, and does not have it
+	CopyPresent                 // it answered
+)
+
+// CopyStand is what a copy reports about itself. Only Presence is set unless it is present.
+type CopyStand struct {
+	Presence           Presence
+	Damaged, Hydrating bool
+	SCL, Readable      block.LSN
+}
+
+// usable reports whether the copy holds one state of the group: that at its SCL. One that
+// has copied leaves from peers holds a mix until its SCL has reached the newest of them.
+func (c *CopyStand) usable() bool {
+	return c.Presence == CopyPresent && !c.Hydrating && c.Readable <= c.SCL
+}
+
+// TrustPlan says how a group that cannot be opened goes on with the copies that are left
+// (R30, L12). Copies are indexes into PGConfig.Segments.
+type TrustPlan struct {
+	// Best is the usable copy with the highest SCL. The next opening has to reach that SCL.
+	Best    int
+	Reached block.LSN
+	// Lost are the copies that are given up, and Rebuild the survivors that hold data
+	// above Reached or are half copied. Each gets an empty successor on its node.
+	Lost, Rebuild []int
+	// Voters is the quorum set from now on, and Joined those of it that did not vote before.
+	// Both are empty below SurvivorsLevel, and if no copy changes.
+	Voters, Joined []int
+	// AtRisk is set if acknowledged writes may exist on none of the usable copies.
+	AtRisk bool
+}
+
+// ErrNoTrustNeeded is returned for a group that can be opened as it is. Its kind is Held.
+var ErrNoTrustNeeded = block.Errorf(block.Held, "the group is opened without that")
+
+// PlanTrust decides how group p of a volume with quorum q goes on, in a cluster at the given
+// level. stands has an entry for each of its segments, including those that do not vote: they
+// catch up from their peers, and may be the only ones left with a write.
+//
+// A change that is under way is cancelled, so the voters are those of the old set. Error kinds:
+// Held (ErrNoTrustNeeded), Unavailable, Version.
+func PlanTrust(p *PGConfig, q Quorum, stands []CopyStand, level uint32) (TrustPlan, error) {
+	s := survivors{p: p, q: q.Of(len(p.Sets[0])), stands: stands}
+	for i := range stands {
+		if !s.votes(i) && !mutant.On(mutant.TrustSkipsOut) {
+			s.others = append(s.others, i)
+		}
+	}
+	if err := s.checkNeed(); err != nil {
+		return TrustPlan{}, err
+	}
+	if i := s.first(p.Sets[0], CopySilent, CopyAbsent); i >= 0 {
+		return TrustPlan{}, s.silent(i)
+	}
+	plan := TrustPlan{Best: s.best()}
+	if plan.Best < 0 {
+		return TrustPlan{}, s.noneUsable()
+	}
+	plan.Reached = stands[plan.Best].SCL
+	intact := s.count(func(c *CopyStand) bool { return c.usable() && !c.Damaged })
+	plan.AtRisk = intact < s.q.Read || plan.Reached < p.Reached
+	if i := s.first(s.others, CopySilent); i >= 0 && plan.AtRisk {
+		return TrustPlan{}, s.silent(i)
+	}
+	for _, i := range slices.Concat(p.Sets[0], s.others) {
+		switch c := &stands[i]; {
+		case c.Presence == CopyLost:
+			plan.Lost = append(plan.Lost, i)
+		case c.Hydrating, c.Readable > plan.Reached:
+			plan.Rebuild = append(plan.Rebuild, i)
+		}
+	}
+	if level < SurvivorsLevel {
+		return s.limit(plan, level)
+	}
+	s.chooseVoters(&plan)
+	return plan, nil
+}
+
+// survivors holds the input of PlanTrust.
+type survivors struct {
+	p      *PGConfig
+	q      Quorum // of the voters
+	stands []CopyStand
+	others []int // copies that do not vote
+}
+
+func (s *survivors) votes(i int) bool { return slices.Contains(s.p.Sets[0], i) }
+
+// count returns the number of voters that satisfy f.
+func (s *survivors) count(f func(*CopyStand) bool) (n int) {
+	for _, i := range s.p.Sets[0] {
+		if f(&s.stands[i]) {
+			n++
+		}
+	}
+	return n
+}
+
+// first returns the first of copies with one of the given presences, or -1.
+func (s *survivors) first(copies []int, of ...Presence) int {
+	for _, i := range copies {
+		if slices.Contains(of, s.stands[i].Presence) {
+			return i
+		}
+	}
+	return -1
+}
+
+// fencesAll reports whether copies were given up before and the group has not been opened
+// since. Its next opening then waits for every voter (R30).
+func (s *survivors) fencesAll() bool {
+	return s.p.GivenUp > 0 && s.count(func(c *CopyStand) bool { return c.SCL.Epoch() > s.p.GivenUp }) == 0
+}
+
+// checkNeed returns ErrNoTrustNeeded if the voters that answer can open the group.
+func (s *survivors) checkNeed() error {
+	present := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent })
+	whole := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent && !c.Damaged })
+	reached := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent && !c.Damaged && c.SCL >= s.p.Reached })
+	if present < s.q.Write || whole < s.q.Read || reached == 0 || present < s.q.Copies && s.fencesAll() {
+		return nil
+	}
+	return block.Wrap(block.Held, ErrNoTrustNeeded, "%d copies are not in doubt", whole)
+}
+
+func (s *survivors) silent(i int) error {
+	node := s.p.Segments[i].Node
+	return block.Errorf(block.Unavailable, "node %s does not answer, and its copy may be whole: start it first; if it is lost permanently, say so: --lost %s", node, node)
+}
+
+func (s *survivors) noneUsable() error {
+	if !slices.ContainsFunc(s.stands, func(c CopyStand) bool { return c.Presence == CopyPresent }) {
+		return block.Errorf(block.Unavailable, "no copy is left")
+	}
+	return block.Errorf(block.Unavailable, "every copy that is left was being rebuilt, and holds a mix of old and new blocks: bring back one of the other nodes, or restore the volume from its backup")
+}
+
+// best returns the usable copy with the highest SCL, or -1. Among equals it prefers an
+// undamaged copy, then a voter.
+func (s *survivors) best() int {
+	best := -1
+	for _, i := range slices.Concat(s.p.Sets[0], s.others) {
+		switch c := &s.stands[i]; {
+		case !c.usable():
+		case best < 0, c.SCL > s.stands[best].SCL, c.SCL == s.stands[best].SCL && s.stands[best].Damaged && !c.Damaged:
+			best = i
+		}
+	}
+	return best
+}
+
+// chooseVoters keeps the quorum set if the voters that are left can open the group at the
+// best copy's SCL. Otherwise they form a new set with the usable copies that did not vote.
+func (s *survivors) chooseVoters(plan *TrustPlan) {
+	rest := slices.DeleteFunc(slices.Clone(s.p.Sets[0]), func(i int) bool {
+		return slices.Contains(plan.Lost, i) || slices.Contains(plan.Rebuild, i)
+	})
+	if len(rest) >= s.q.Write && s.votes(plan.Best) && (len(rest) == s.q.Copies || !s.fencesAll()) {
+		if len(plan.Lost)+len(plan.Rebuild) > 0 {
+			plan.Voters = slices.Clone(s.p.Sets[0])
+		}
+		return
+	}
+	leaving, replacing := s.p.Leaving()
+	for _, i := range s.others {
+		if c := &s.stands[i]; i == plan.Best || c.usable() && !c.Damaged && !replacing {
+			plan.Joined = append(plan.Joined, i)
+		}
+	}
+	if replacing && len(plan.Joined) > 0 { // the new copy is ahead of all others, so it stays and the old one goes
+		rest = slices.DeleteFunc(rest, func(i int) bool { return s.p.Segments[i].ID == leaving.ID })
+	}
+	plan.Voters = slices.Concat(rest, plan.Joined)
+	slices.Sort(plan.Voters)
+}
+
+// limit reduces a plan to what a cluster below SurvivorsLevel can do, which is to give up lost
+// voters. It refuses if that would discard writes, or could open the group on a mix of states.
+func (s *survivors) limit(plan TrustPlan, level uint32) (TrustPlan, error) {
+	refuse := func(i int, why string) (TrustPlan, error) {
+		return TrustPlan{}, block.Errorf(block.Version, "the copy on node %s %s. Handling that needs level %d, and the cluster is at level %d: upgrade all metadata members (sextant cluster upgrade), then try again",
+			s.p.Segments[i].Node, why, SurvivorsLevel, level)
+	}
+	for _, i := range s.p.Sets[0] {
+		if c := &s.stands[i]; c.usable() && c.SCL == plan.Reached && !s.votes(plan.Best) {
+			plan.Best = i
+		}
+	}
+	switch {
+	case !s.votes(plan.Best):
+		return refuse(plan.Best, "does not vote, and has writes that the remaining voters lack")
+	case plan.AtRisk && len(plan.Rebuild) > 0:
+		return refuse(plan.Rebuild[0], "was being rebuilt, and holds a mix of old and new blocks")
+	case s.first(s.p.Sets[0], CopyLost) < 0:
+		plan.Lost = nil
+	}
+	plan.Rebuild = nil
+	return plan, nil
+}
+
+// SegmentIDs returns the ids of the given copies, which are indexes into p.Segments.
+func (p *PGConfig) SegmentIDs(copies []int) []block.SegmentID {
+	return mapped(copies, func(i int) block.SegmentID { return p.Segments[i].ID })
+}
