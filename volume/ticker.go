@@ -262,7 +262,7 @@ func (v *Volume) unhealthy() (out []metadata.SegmentHealth, wentBack []metadata.
 					wentBack = append(wentBack, start)
 				}
 			}
-			if st.State == pg.Streaming && !st.Damaged || g.made.lately(v.now()) || len(out) >= metadata.MaxUnhealthy {
+			if st.Complete() || g.made.lately(v.now()) || len(out) >= metadata.MaxUnhealthy {
 				continue
 			}
 			out = append(out, metadata.SegmentHealth{PG: g.index, Segment: s.ID, State: segmentStates[st.State],
