@@ -32,6 +32,9 @@ var (
 	}}
 )
 
+// frozenCost is about how many other worlds run in the time of one that is frozen.
+const frozenCost = 10
+
 // again is the command that repeats a world.
 func (f family) again(seed uint64) string {
 	if f.name == byHand.name {
@@ -84,7 +87,7 @@ func (b *bench) run(t *testing.T) {
 	}
 	events := 0
 	for i, f := range b.families {
-		t.Logf("%d worlds from seed %d in %v, repair by %s: %s", b.next, b.first, took.Round(time.Millisecond), f.name, b.sums[i])
+		t.Logf("%d worlds from seed %d in %v, REPAIR=%s: %s", b.next, b.first, took.Round(time.Millisecond), f.name, b.sums[i])
 		if events += b.sums[i].Events; b.failed == nil && !f.lively(b.sums[i], int(b.next)) {
 			t.Error("too little happened")
 		}

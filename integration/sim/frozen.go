@@ -48,6 +48,7 @@ type frozen struct {
 	// zoneDue: there was time to take back every zone that was left out.
 	zoneDue   bool
 	rebuildAt map[int]time.Duration // when each group last began a rebuild
+	committed []block.LSN           // in each group, when status was last judged
 }
 
 // freeze makes it a frozen world. Those have faults of their own, and the product's real timers.
@@ -104,7 +105,7 @@ func (f *frozen) boot() {
 		}
 		return !w.healed
 	})
-	w.every(10*time.Second, func() bool {
+	w.every(reportWithin, func() bool {
 		w.nodes.clean(nil)
 		if !w.healed {
 			f.judgeRebuilds()

@@ -116,6 +116,9 @@ func (f *frozen) beat(n *node) {
 func (n *node) heartbeat() metadata.Heartbeat {
 	h := metadata.Heartbeat{Node: n.name, Disk: n.disk, Boot: n.boot, Capacity: block.TiB, Live: block.ByteCount(len(n.replicas)) * block.GiB}
 	h.Used, h.Health.Flush = h.Live, n.w.faults.Flush
+	if n.writer != 0 {
+		h.Writers, n.writer = []metadata.ActiveWriter{{Volume: volume, Epoch: n.writer}}, 0
+	}
 	if n.full > 0 {
 		h.Used, h.Health.Fullness = h.Capacity/100*95, metadata.DiskFull
 	}

@@ -10,20 +10,17 @@ import (
 	"github.com/sextantdisk/sextant/volume/quorum"
 )
 
-const (
-	dialTimeout = 3 * time.Second
-	// lookUpEvery is after how many failed dials a link asks for the daemon's address.
-	lookUpEvery = 4
-)
+const dialTimeout = 3 * time.Second
 
-// link is a conn in a frozen world. It carries out the decisions of package flow, as volume/link.go does.
+// link is a conn in a frozen world. It carries out the decisions of package flow, as volume/turns.go,
+// deadline.go and probe.go do.
 type link struct {
 	*conn
 	w       *World
 	running bool // it is connected or dialing
 	address int  // the one that it dials
 	since   time.Duration
-	fails   int
+	failed  bool // the last attempt to connect
 
 	// Reads have a connection of their own, so that they do not wait behind records.
 	records, acks, reads, data *stream
@@ -89,6 +86,7 @@ func (l *link) lookUp() int {
 
 func (l *link) dial() {
 	if l.running = l.used(); !l.running {
+		l.failed = false
 		return
 	}
 	l.greet(func(answered bool) {
@@ -96,9 +94,7 @@ func (l *link) dial() {
 			l.open()
 			return
 		}
-		if l.fails++; l.fails%lookUpEvery == 0 {
-			l.address = l.lookUp()
-		}
+		l.failed, l.address = true, l.lookUp()
 		l.redial(0)
 	})
 }
@@ -109,7 +105,7 @@ func (l *link) redial(lasted time.Duration) {
 
 func (l *link) open() {
 	l.records, l.acks, l.reads, l.data = &stream{l: l, toNode: true}, &stream{l: l}, &stream{l: l, toNode: true}, &stream{l: l}
-	l.since, l.fails, l.watch = l.w.now, 0, flow.NewWatch(l.g.now())
+	l.since, l.failed, l.watch = l.w.now, false, flow.NewWatch(l.g.now())
 	l.establish()
 	l.check(l.records)
 }
@@ -182,7 +178,7 @@ func (l *link) check(current *stream) {
 }
 
 func (l *link) act(action flow.Action) {
-	switch current := l.records; action {
+	switch action {
 	case flow.Ping:
 		for _, x := range l.g.group {
 			if m, ok := x.memberOn(l.n); ok && x.stepFor(pg.Input{Kind: pg.Ping, Member: m}).Owed {
@@ -191,18 +187,29 @@ func (l *link) act(action flow.Action) {
 			}
 		}
 	case flow.Probe:
-		address := l.lookUp()
-		l.greet(func(answered bool) {
-			if current.closed {
-				return
-			}
-			if l.act(l.watch.Probed(answered && address == l.address)); current.closed {
-				l.address = address
-			}
-		})
+		l.probe()
 	case flow.Reconnect:
 		l.w.frozen.reconnects(l)
 		l.close()
+	}
+}
+
+// probe finds out whether a stalled connection is worth keeping.
+func (l *link) probe() {
+	current := l.records
+	switch address := l.lookUp(); {
+	case address != l.address:
+		l.act(flow.Reconnect)
+		l.address = address
+	case current.retransmitting():
+		l.act(l.watch.Probed(false))
+	default:
+		there, back := l.paths()
+		l.greet(func(bool) { // a refusal is an answer, too
+			if !current.closed {
+				l.act(l.watch.Probed(there && back))
+			}
+		})
 	}
 }
 

@@ -19,6 +19,8 @@ type node struct {
 	slow bool
 	// address counts how often it has moved.
 	address int
+	// writer is the highest epoch of a message that it has accepted since its last heartbeat (L13).
+	writer block.VolumeEpoch
 	// placed is the disk that the metadata service knows this node by, disk
 	// what it has: when that is lost the node comes back with another one.
 	placed, disk block.DiskID

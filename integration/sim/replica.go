@@ -84,6 +84,7 @@ func (r *replica) bare(m *message) {
 		r.n.refuse(m, v.Refuse)
 		return
 	}
+	r.n.writer = max(r.n.writer, m.id.Epoch)
 	if m.sort == msgJoin {
 		r.core.Joined(m.number)
 	}
@@ -105,6 +106,7 @@ func (r *replica) write(m *message) {
 		r.n.refuse(m, v.Refuse)
 		return
 	}
+	r.n.writer = max(r.n.writer, m.id.Epoch)
 	if r.n.full == 2 && hasData(m.records) {
 		r.n.refuse(m, &wire.Refuse{Kind: block.NoSpace, Message: "the disk is full"})
 		return

@@ -163,12 +163,13 @@ func (x *group) report(r *metadata.LeaseReport) {
 // reached lists the nodes that the gateway needs and misses, and those that it reaches of the ones it was asked about (L6).
 func (g *gateway) reached() (r metadata.Reached) {
 	for _, n := range g.w.nodes {
-		switch l := g.linkTo(n); {
-		case l.up && l.watch.Answering():
-			if slices.Contains(g.asked, n.name) {
+		switch l, asked := g.linkTo(n), slices.Contains(g.asked, n.name); {
+		case !l.used():
+		case l.up && !l.watch.Stalled():
+			if asked && l.watch.Answering() {
 				r.Reached = append(r.Reached, n.name)
 			}
-		case l.used() && (l.up && l.watch.Stalled() || !l.up && l.fails > 0):
+		case asked || l.up || l.failed:
 			r.Missed = append(r.Missed, n.name)
 		}
 	}

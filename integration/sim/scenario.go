@@ -23,6 +23,7 @@ var (
 		{"rebuild on a disk that fills", (*frozen).rebuildOnFullDisk},
 		{"one zone after another", (*frozen).zoneAfterZone},
 		{"a zone and a disk", (*frozen).zoneAndDisk},
+		{"slow disks", (*frozen).slowness},
 	}
 )
 
@@ -81,8 +82,7 @@ func (f *frozen) mix() {
 	f.pass(between(f.w.rng, 100*time.Millisecond, 30*time.Second))
 }
 
-// burst overloads a narrow uplink that several volumes share. It moves about 1 GiB, or goes on for the
-// whole frozen phase.
+// burst overloads a narrow uplink that several volumes share. It goes on for the whole frozen phase.
 func (f *frozen) burst() {
 	rng := f.w.rng
 	f.network.uplink = pick[block.ByteCount](rng, 100, 400, 1000) * 1e6 / 8
@@ -163,4 +163,10 @@ func (f *frozen) zoneAndDisk() {
 	f.takeOut(f.zone(n[0].zone + 1))
 	f.stir(1)
 	f.frozenFor = pick(f.w.rng, f.frozenFor, 3*time.Minute)
+}
+
+// slowness makes disks slow, with daemons that answer at once.
+func (f *frozen) slowness() {
+	f.slowDisks(f.some(4))
+	f.stir(1)
 }

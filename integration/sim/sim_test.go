@@ -15,23 +15,29 @@ var (
 	firstFlag = flag.Uint64("sim.first", 0, "from this seed on; 0: from one drawn anew")
 	cpusFlag  = flag.Int("sim.cpus", 1, "so many worlds side by side")
 
-	repairFlag = flag.String("sim.repair", byHand.name, "who has lost copies made anew: hand, steward, or both (two worlds for each seed); frozen: worlds whose faults last")
+	repairFlag = flag.String("sim.repair", byHand.name,
+		"which worlds run: hand or steward (who has lost copies rebuilt), both of these for each seed, frozen (faults last), or all")
 )
 
 // TestProtocol runs fresh seeds and prints the command that repeats a failure.
 func TestProtocol(t *testing.T) {
-	families, ok := map[string][]family{byHand.name: {byHand}, bySteward.name: {bySteward}, "both": {byHand, bySteward}, byFreezing.name: {byFreezing}}[*repairFlag]
-	if !ok {
-		t.Fatalf("-sim.repair is hand, steward, both or frozen, not %q", *repairFlag)
-	}
-	if *seedFlag != 0 {
+	families, ok := map[string][]family{
+		byHand.name: {byHand}, bySteward.name: {bySteward}, byFreezing.name: {byFreezing},
+		"both": {byHand, bySteward}, "all": {byHand, bySteward, byFreezing},
+	}[*repairFlag]
+	switch {
+	case !ok:
+		t.Fatalf("-sim.repair is hand, steward, both, frozen or all, not %q", *repairFlag)
+	case *seedFlag != 0:
 		for _, f := range families {
 			show(t, f, *seedFlag)
 		}
-		return
+	case *repairFlag == "all": // frozen worlds get half of the time
+		(&bench{families: families[:2], runs: *runsFlag, until: time.Now().Add(*timeFlag / 2)}).run(t)
+		(&bench{families: families[2:], runs: (*runsFlag + frozenCost - 1) / frozenCost, until: time.Now().Add(*timeFlag / 2)}).run(t)
+	default:
+		(&bench{families: families, runs: *runsFlag, until: time.Now().Add(*timeFlag)}).run(t)
 	}
-	b := &bench{families: families, runs: *runsFlag, until: time.Now().Add(*timeFlag)}
-	b.run(t)
 }
 
 // show repeats a seed and prints the last things that happened.

@@ -39,6 +39,9 @@ type stream struct {
 // unsent returns the bytes that the socket has not taken yet.
 func (s *stream) unsent() block.ByteCount { return s.bytes - min(s.bytes, socketBuffer) }
 
+// retransmitting reports whether the kernel is sending data again that was not acknowledged.
+func (s *stream) retransmitting() bool { return s.backoff > firstRetransmit || s.unacked > 0 }
+
 func (s *stream) write(m *message) {
 	s.queue = append(s.queue, m)
 	s.bytes += m.payload + frameHeader

@@ -17,7 +17,7 @@ import (
 
 const (
 	// reportWithin is how soon status must stop saying healthy after a fault has begun.
-	reportWithin = 15 * time.Second
+	reportWithin = 10 * time.Second
 	// adviceEvery is how often the operator looks, and adviceWithin how long all problems may take to end.
 	adviceEvery  = 20 * time.Second
 	adviceWithin = 30 * time.Minute
@@ -31,9 +31,14 @@ func (f *frozen) healthy() (metadata.Status, bool) {
 // serving reports whether the clients' gateway has the volume.
 func (f *frozen) serving() bool { return !f.gateway.dead && f.gateway.epoch == f.w.meta.epoch() }
 
-// judgeStatus compares a claim of health with the faults in force: no copy may be unusable.
+// judgeStatus compares a claim of health with the faults in force and with the disks. Every copy must be
+// usable, and must have what was committed at the last call, which was reportWithin ago.
 func (f *frozen) judgeStatus() {
-	w := f.w
+	w, due := f.w, f.committed
+	f.committed = nil
+	for i := range w.oracle.groups {
+		f.committed = append(f.committed, w.oracle.groups[i].tip)
+	}
 	if w.now-max(f.changedAt, f.gateway.began) < reportWithin || !f.serving() {
 		return
 	}
@@ -47,6 +52,8 @@ func (f *frozen) judgeStatus() {
 		for _, s := range cfg.Segments {
 			if n := w.nodes.of(s); !f.reachable(n) {
 				w.oracle.fail(int(cfg.Index), "truth: status says healthy, and the gateway cannot write to the copy of group %d on node %d", cfg.Index, n.no)
+			} else if lsn := due[cfg.Index]; lsn != 0 && n.lacks(s.ID, lsn) {
+				w.oracle.fail(int(cfg.Index), "truth: status says healthy, and node %d lacks %v, which was committed %v ago", n.no, lsn, reportWithin)
 			}
 		}
 	}
