@@ -84,7 +84,6 @@ func (r *replica) bare(m *message) {
 		r.n.refuse(m, v.Refuse)
 		return
 	}
-	r.n.writer = max(r.n.writer, m.id.Epoch)
 	if m.sort == msgJoin {
 		r.core.Joined(m.number)
 	}
@@ -106,7 +105,6 @@ func (r *replica) write(m *message) {
 		r.n.refuse(m, v.Refuse)
 		return
 	}
-	r.n.writer = max(r.n.writer, m.id.Epoch)
 	if r.n.full == 2 && hasData(m.records) {
 		r.n.refuse(m, &wire.Refuse{Kind: block.NoSpace, Message: "the disk is full"})
 		return
@@ -129,6 +127,7 @@ func hasData(es []entry) bool {
 
 // answer settles what the progress allows and says where the segment stands.
 func (r *replica) answer(o *owed) {
+	r.n.writer = max(r.n.writer, o.epoch)
 	r.settled(o.epoch, o.progress)
 	r.say(o.conn, o.life, o.epoch, o.progress.Stamp)
 }

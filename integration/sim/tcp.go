@@ -67,7 +67,7 @@ func (s *stream) pump() {
 		case !there || !back && s.unacked >= congestionWindow:
 			s.retransmit()
 		case l.broken && back && s.toNode:
-			l.close() // the peer's kernel answers with a reset
+			s.wait(w.upTo(2*w.faults.Delay), l.close) // the peer's kernel answers with a reset
 		case s.toNode && s == l.records && l.n.stallUntil > w.now && len(l.n.log.queue) >= receiveBuffer:
 			s.wait(windowProbe, func() {})
 		default:

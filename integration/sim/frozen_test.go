@@ -1,0 +1,21 @@
+package sim
+
+import "testing"
+
+// TestFrozenWorlds runs each aimed scenario once, and as many random mixes, under the oracles of availability.
+// Consecutive seeds take turns among the scenarios.
+func TestFrozenWorlds(t *testing.T) {
+	b := &bench{families: []family{byFreezing}, runs: 2 * len(aimed)}
+	b.run(t)
+}
+
+// TestSameSeedSameFrozenWorld checks that the real leader adds no randomness. The No harm oracle relies on
+// that, because it replays a seed.
+func TestSameSeedSameFrozenWorld(t *testing.T) {
+	for _, seed := range []uint64{2, 11} { // a mix, and one zone after another
+		a, b := newWorld(seed, false, byFreezing.faults), newWorld(seed, true, byFreezing.faults)
+		if errA, errB := a.Run(), b.Run(); a.Count != b.Count || a.now != b.now || (errA == nil) != (errB == nil) {
+			t.Errorf("seed %d: %s, and then %s", seed, a.Count, b.Count)
+		}
+	}
+}
