@@ -67,7 +67,7 @@ func (f *frozen) proposed(c *pb.Command) {
 	renumber := func(s *pb.PlacedSegment) {
 		s.Id = w.meta.newSegment(w.nodes.of(metadata.Segment{Node: block.NodeID(s.GetNode())})).GetId()
 	}
-	for _, s := range c.GetPlacePg().GetSegments() {
+	for _, s := range slices.Concat(c.GetPlacePg().GetSegments(), c.GetPlaceAgain().GetSegments()) {
 		renumber(s)
 	}
 	if r := c.GetBeginReplace(); r != nil {
@@ -133,6 +133,8 @@ func (n *node) heartbeat() metadata.Heartbeat {
 		switch {
 		case n.failed:
 			report.State = metadata.ReportDiskFailed
+		case r.core != nil && r.core.Meta().Doubtful:
+			report.State = metadata.ReportDoubted
 		case r.core != nil && r.hydration.On:
 			report.State = metadata.ReportHydrating
 			h.Health.Pulls.Left += block.MiB

@@ -53,8 +53,6 @@ func (f *frozen) writable(i int, good func(*node) bool) bool {
 	switch {
 	case !placed:
 		return linked && f.placeable(good)
-	case f.promised[i]:
-		return true
 	case x == nil && !linked:
 		return false
 	case !linked:
@@ -110,20 +108,32 @@ func (f *frozen) placeable(good func(*node) bool) bool {
 // placed notes that the leader has placed a group. If it had time to learn about the faults and good nodes
 // to choose from, it cannot excuse itself with the nodes that it chose.
 func (f *frozen) placed(i int) {
-	f.promised[i] = f.w.now >= f.changedAt+grace && f.placeable(f.fast)
+	f.promised[i] = f.w.now >= f.changedAt+grace && f.placeable(f.reachable)
 }
 
 func (f *frozen) reachable(n *node) bool { return f.usable(gatewayHost, n) }
 
 func (f *frozen) fast(n *node) bool { return f.reachable(n) && f.slow[n.no] == 0 }
 
-// eligible reports whether a tenant has to be served by the nodes that pass a test.
-func (t *tenant) eligible(good func(*node) bool) bool {
+// eligible reports whether the tenant has to be served.
+func (t *tenant) eligible() bool {
 	f, g := t.f, t.f.gateway
 	if (g.dead || g.epoch != f.w.meta.epoch()) && !f.network.connects(gatewayHost, metadataHost) {
 		return false // it cannot open the volume
 	}
-	return !slices.ContainsFunc(t.groups, func(i int) bool { return !f.writable(i, good) })
+	return !slices.ContainsFunc(t.groups, func(i int) bool { return !f.promised[i] && !f.writable(i, f.reachable) })
+}
+
+// slowed reports whether a write quorum of one of its groups has to include a slow disk.
+func (t *tenant) slowed() bool {
+	f := t.f
+	return slices.ContainsFunc(t.groups, func(i int) bool {
+		cfg, _ := f.w.meta.config(i)
+		return slices.ContainsFunc(cfg.Sets, func(set []int) bool {
+			copies := nodes(f.w.nodesOf(cfg, set))
+			return f.spare(copies, f.fast) < 0 && slices.ContainsFunc(copies, func(n *node) bool { return f.slow[n.no] > 0 })
+		})
+	})
 }
 
 // allowance returns how long a request of the tenant may take. Under overload it waits behind its own bytes,
@@ -136,14 +146,18 @@ func (t *tenant) allowance() time.Duration {
 			bursting++
 		}
 	}
+	var ahead block.ByteCount // on each link
 	if bursting > 0 {
-		d += f.network.takes(block.ByteCount(len(f.w.nodes)) * (flow.Limit + socketBuffer))
+		ahead = flow.Limit + socketBuffer
 	}
+	d += f.network.takes(ahead * block.ByteCount(len(f.w.nodes)))
 	if t.burstAt != 0 && now-t.burstAt <= grace {
-		d += 2 * f.network.takes(admitted*members*block.ByteCount(bursting))
+		own := 2 * admitted * block.ByteCount(bursting)
+		d, ahead = d+f.network.takes(own*members), ahead+own
 	}
 	if t.slowAt != 0 && now-t.slowAt <= grace {
-		d += 3 * slowFlush // one is under way, one creates the copy or fences it, one writes
+		// One flush is under way, one creates the copy or fences it, and one writes.
+		d += slowFlush * time.Duration(3+(ahead+receiveBuffer-1)/receiveBuffer)
 	}
 	return d
 }
@@ -158,23 +172,22 @@ func (t *tenant) failed(what string) {
 	if w.trace.keep {
 		w.note(nobody, "%v: %s", t, what)
 	}
-	if t.active && !w.healed && w.now >= t.dueAt() && t.eligible(t.f.reachable) {
+	if t.active && !w.healed && w.now >= t.dueAt() && t.eligible() {
 		w.oracle.fail(nobody, "liveness: %v has been eligible for %v, and %s", t, w.now-t.dueAt()+grace, what)
 	}
 }
 
 // judge is called every second.
 func (t *tenant) judge() {
-	f, w := t.f, t.f.w
+	w := t.f.w
 	if t.inFlight > block.MiB {
 		t.burstAt = w.now
 	}
-	if !t.eligible(f.fast) {
-		if t.eligible(f.reachable) {
-			t.slowAt = w.now
-		} else {
-			t.eligibleAt = w.now
-		}
+	if !t.eligible() {
+		t.eligibleAt = w.now
+	}
+	if t.slowed() {
+		t.slowAt = w.now
 	}
 	allowed := t.allowance()
 	for _, i := range t.groups {

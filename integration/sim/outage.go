@@ -230,9 +230,23 @@ func (f *frozen) drag() {
 	}
 }
 
-// destroy takes a disk away permanently, if all groups can bear that.
+// destroy takes a disk away permanently, if the world can do without it.
 func (f *frozen) destroy(n *node) *outage {
-	return f.once(fmt.Sprintf("the disk of node %d is destroyed", n.no), n.loseDisk)
+	return f.once(fmt.Sprintf("the disk of node %d is destroyed", n.no), func() {
+		if f.expendable(n) {
+			n.down = false // or loseDisk leaves it alone
+			n.loseDisk()
+		}
+	})
+}
+
+// expendable reports whether all groups can bear the loss of a node, and the operator has a disk for its zone.
+func (f *frozen) expendable(n *node) bool {
+	needed := 0
+	for z := range zones {
+		needed += max(0, members/zones-len(f.zone(z).where(func(o *node) bool { return !o.gone && o != n })))
+	}
+	return !n.gone && len(f.w.nodes)+needed <= maxNodes && f.w.bears(n)
 }
 
 // overload has a tenant write as fast as the gateway lets it.

@@ -96,6 +96,9 @@ func (f *frozen) renewOnce(g *gateway) {
 		g.worked = w.now
 		g.carryOn(metadata.PGMembership{PG: block.PGIndex(m.GetPg()), Membership: block.MembershipEpoch(m.GetMembership())})
 	}
+	for _, m := range reply.GetMisplaced() {
+		f.placeAgain(g, m)
+	}
 	if g.keeper && !g.dead && w.now-g.worked >= workerQuiet {
 		g.close()
 	}
@@ -196,5 +199,21 @@ func (f *frozen) place(g *gateway, i int) {
 		}
 		cfg, _ := f.w.meta.config(i)
 		return func() { g.know(cfg); g.connect() }, nil
+	})
+}
+
+// placeAgain moves a group that was never opened off nodes that the gateway does not reach (L6).
+func (f *frozen) placeAgain(g *gateway, m *pb.PGMembership) {
+	x := g.group[m.GetPg()]
+	if g.dead || x == nil || uint32(x.cfg.Membership) != m.GetMembership() || !x.machine.AbandonPlacement() {
+		return
+	}
+	f.call(g, func() (func(), error) {
+		req := &pb.EnsurePGRequest{Volume: volume[:], Epoch: uint32(g.epoch), Pg: m.GetPg(), Abandons: m.GetMembership()}
+		if _, err := f.w.meta.leader.EnsurePG(context.Background(), req); err != nil {
+			return nil, block.Wrap(block.Unavailable, err, "placing group %d again", x.index) // the gateway cannot give up
+		}
+		cfg, _ := f.w.meta.config(x.index)
+		return func() { x.reconfigure(cfg); g.connect() }, nil
 	})
 }

@@ -15,8 +15,8 @@ const (
 	congestionWindow = 4
 	// socketBuffer is how much the kernel takes from a sender before the network has carried it.
 	socketBuffer = block.MiB
-	// receiveBuffer is how many messages a daemon takes while it waits for a flush.
-	receiveBuffer = 8
+	// receiveBuffer is how much a daemon takes from a connection while it waits for a flush.
+	receiveBuffer = 16 * block.MiB
 	windowProbe   = 200 * time.Millisecond
 	frameHeader   = 100
 )
@@ -34,6 +34,9 @@ type stream struct {
 	unacked  int
 	arrives  time.Duration // when the last message does
 	closed   bool
+	// taken is what the daemon has received since its log had this length.
+	taken  block.ByteCount
+	length block.LogLength
 }
 
 // unsent returns the bytes that the socket has not taken yet.
@@ -68,7 +71,7 @@ func (s *stream) pump() {
 			s.retransmit()
 		case l.broken && back && s.toNode:
 			s.wait(w.upTo(2*w.faults.Delay), l.close) // the peer's kernel answers with a reset
-		case s.toNode && s == l.records && l.n.stallUntil > w.now && len(l.n.log.queue) >= receiveBuffer:
+		case s.windowShut():
 			s.wait(windowProbe, func() {})
 		default:
 			if s.unacked++; back {
@@ -77,6 +80,15 @@ func (s *stream) pump() {
 			s.transmit()
 		}
 	}
+}
+
+// windowShut reports whether the daemon has stopped reading because its disk is slow.
+func (s *stream) windowShut() bool {
+	n := s.l.n
+	if s.length != n.length || n.log.inFlight == 0 {
+		s.taken, s.length = 0, n.length
+	}
+	return s.taken >= receiveBuffer && n.stallUntil > n.w.now
 }
 
 func (s *stream) retransmit() {
@@ -102,6 +114,7 @@ func (s *stream) transmit() {
 func (s *stream) deliver() {
 	l, w, m := s.l, s.l.w, s.queue[0]
 	s.queue, s.bytes = s.queue[1:], s.bytes-m.payload-frameHeader
+	s.taken += m.payload
 	s.arrives = max(s.arrives, w.now+w.upTo(w.faults.Delay))
 	w.put(s.arrives, event{kind: evArrive, a: m.no})
 	switch s {

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -79,8 +80,12 @@ func (f *frozen) operate() {
 			f.testReserve(&st)
 			return
 		}
-		for _, p := range st.Problems {
-			f.follow(p, round > 1) // commands get the first chance, under the faults
+		for i := 0; i < len(st.Problems); i++ {
+			if p := st.Problems[i]; f.runCommand(p) {
+				st, _ = f.healthy() // the rest of the advice may be out of date
+			} else if round > 1 { // commands get the first chance, under the faults
+				f.repairNamed(p)
+			}
 		}
 		f.pass(adviceEvery)
 	}
@@ -137,25 +142,15 @@ func (f *frozen) repair(chosen func(*outage) bool) {
 
 // The commands that the operator copies from the advice. They are matched as a person reads them.
 var (
-	replaceNode = regexp.MustCompile(`sextant node replace (n\d+)`)
+	replaceNode = regexp.MustCompile(`sextant node replace (n\d+(?: n\d+)*)`)
 	removeNode  = regexp.MustCompile(`sextant node remove (n\d+)`)
-	reduceZone  = regexp.MustCompile(`sextant pg reduce \S+ --all --zone (z\d)`)
-	restoreZone = regexp.MustCompile(`sextant pg restore \S+ --all`)
+	reduceZone  = regexp.MustCompile(`sextant pg reduce v --all --zone (z\d)`)
+	restoreZone = regexp.MustCompile(`sextant pg restore v --all`)
 )
 
-// follow runs the commands that a problem names, and with repairs also fixes the hardware and network
-// that it points to. A fault that no problem points to stays.
-func (f *frozen) follow(p metadata.Problem, repairs bool) {
+// repairNamed fixes the hardware and the network that a problem points to. A fault that no problem points to stays.
+func (f *frozen) repairNamed(p metadata.Problem) {
 	w := f.w
-	if w.trace.keep {
-		w.note(nobody, "status: %s: %s -> %s", p.Subject, p.What, p.Do)
-	}
-	if !strings.HasPrefix(p.Do, "nothing") {
-		f.runCommands(p)
-	}
-	if !repairs {
-		return
-	}
 	named := w.nodes.where(func(n *node) bool {
 		return p.Subject == "node "+string(n.name) || p.Subject == "zone "+zoneName(n.zone)
 	})
@@ -175,52 +170,79 @@ func (f *frozen) follow(p metadata.Problem, repairs bool) {
 	}
 }
 
-// runCommands runs what applies of a problem's commands. Each must be accepted.
-func (f *frozen) runCommands(p metadata.Problem) {
-	w, ctx, leader := f.w, context.Background(), f.w.meta.leader
-	check := func(command string, _ any, err error) {
-		w.Count.Advised++
-		if w.trace.keep {
-			w.note(nobody, "the operator runs %s", command)
-		}
-		if err != nil {
-			w.oracle.fail(nobody, "truth: status says %+v, and %s is refused: %v", p, command, err)
-		}
+// runCommand runs the first command of a problem that applies, which must be accepted. It reports whether
+// there was one.
+func (f *frozen) runCommand(p metadata.Problem) bool {
+	w := f.w
+	if w.trace.keep {
+		w.note(nobody, "status: %s: %s -> %s", p.Subject, p.What, p.Do)
 	}
-	named := func(id string) *node { return w.nodes.of(metadata.Segment{Node: block.NodeID(id)}) }
-	if m := replaceNode.FindStringSubmatch(p.Do); m != nil && f.lost(named(m[1])) {
-		reply, err := leader.ReplaceNodes(ctx, &pb.ReplaceNodesRequest{Nodes: m[1:]})
-		check(m[0], reply, err)
+	command, err := f.tryCommand(p.Do)
+	if command == "" {
+		return false
 	}
-	if m := removeNode.FindStringSubmatch(p.Do); m != nil && named(m[1]).gone {
-		reply, err := leader.SetNodeState(ctx, &pb.SetNodeStateRequest{Node: m[1], State: pb.NodeState(metadata.NodeRemoved)})
-		check(m[0], reply, err)
+	w.Count.Advised++
+	if w.trace.keep {
+		w.note(nobody, "the operator runs %s", command)
 	}
-	for _, cfg := range w.meta.groups() { // --all skips the groups that have no such change to begin
-		if m := reduceZone.FindStringSubmatch(p.Do); m != nil && !cfg.Joint() && !cfg.Reduced() {
-			reply, err := leader.ReduceGroup(ctx, &pb.ReduceGroupRequest{Volume: "v", Pg: uint32(cfg.Index), Zone: m[1]})
-			check(m[0], reply, err)
-		} else if m := restoreZone.FindString(p.Do); m != "" && cfg.Reduced() && !cfg.Joint() && f.zoneIsBack(cfg) {
-			reply, err := leader.RestoreGroup(ctx, &pb.RestoreGroupRequest{Volume: "v", Pg: uint32(cfg.Index)})
-			check(m, reply, err)
-		}
+	if err != nil {
+		w.oracle.fail(nobody, "truth: status says %+v, and %s is refused: %v", p, command, err)
 	}
+	return true
 }
 
-// lost reports whether the operator agrees that a node's disk is lost. One that has failed is thrown away.
-func (f *frozen) lost(n *node) bool {
-	if n.failed && len(f.w.nodes) < maxNodes-1 {
-		f.destroy(n)
+func (f *frozen) tryCommand(advice string) (command string, err error) {
+	ctx, leader := context.Background(), f.w.meta.leader
+	if strings.HasPrefix(advice, "nothing, or") { // the command would take something back
+		return "", nil
 	}
-	return n.gone
+	if m := replaceNode.FindStringSubmatch(advice); m != nil && f.giveUp(strings.Fields(m[1])) {
+		_, err = leader.ReplaceNodes(ctx, &pb.ReplaceNodesRequest{Nodes: strings.Fields(m[1])})
+		return m[0], err
+	}
+	if m := removeNode.FindStringSubmatch(advice); m != nil && f.node(m[1]).gone {
+		_, err = leader.SetNodeState(ctx, &pb.SetNodeStateRequest{Node: m[1], State: pb.NodeState(metadata.NodeRemoved)})
+		return m[0], err
+	}
+	if m := reduceZone.FindStringSubmatch(advice); m != nil {
+		return f.allGroups(m[0], false, func(i uint32) (*pb.PGsReply, error) {
+			return leader.ReduceGroup(ctx, &pb.ReduceGroupRequest{Volume: "v", Pg: i, Zone: m[1]})
+		})
+	}
+	if m := restoreZone.FindString(advice); m != "" {
+		return f.allGroups(m, true, func(i uint32) (*pb.PGsReply, error) {
+			return leader.RestoreGroup(ctx, &pb.RestoreGroupRequest{Volume: "v", Pg: i})
+		})
+	}
+	return "", nil
 }
 
-// zoneIsBack reports whether the nodes that a group goes on without have been in order for a while.
-func (f *frozen) zoneIsBack(cfg metadata.PGConfig) bool {
-	for k, s := range cfg.Segments {
-		if n := f.w.nodes.of(s); cfg.Out(k) && (n.gone || slices.ContainsFunc(f.outages, func(o *outage) bool { return slices.Contains(o.nodes, n) })) {
+// allGroups runs a command with --all, which skips groups that are changing or have nothing to change.
+func (f *frozen) allGroups(command string, reduced bool, change func(uint32) (*pb.PGsReply, error)) (ran string, err error) {
+	for _, cfg := range f.w.meta.groups() {
+		if !cfg.Joint() && cfg.Reduced() == reduced {
+			_, refused := change(uint32(cfg.Index))
+			ran, err = command, errors.Join(err, refused)
+		}
+	}
+	return ran, err
+}
+
+func (f *frozen) node(id string) *node { return f.w.nodes.of(metadata.Segment{Node: block.NodeID(id)}) }
+
+// giveUp reports whether the operator agrees that nodes are lost, and has not said so before. A disk that
+// has failed is thrown away, and so is now and then one whose daemon is only stopped.
+func (f *frozen) giveUp(ids []string) bool {
+	w, news := f.w, false
+	for _, id := range ids {
+		n := f.node(id)
+		if (n.failed || n.down && w.oneIn(3)) && f.expendable(n) {
+			f.destroy(n)
+		}
+		if !n.gone {
 			return false
 		}
+		news = news || !n.admission.agreed().GivenUp
 	}
-	return f.w.now-f.changedAt >= reportWithin
+	return news
 }
