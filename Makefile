@@ -247,13 +247,14 @@ test-torture: deps ## a minute of that; a zone away and one node more; file syst
 SIM := $(TEST) -count=1 -v -timeout 0 ./integration/sim -run '^TestProtocol$$'
 
 .PHONY: sim
-sim: ## worlds of N seeds, or for TIME (10m), on CPUS (1), with REPAIR by hand, by the steward or (default) both; then histories of backups; or one world: SEED=... LINES=150
-	$(SIM) -sim.repair=$(or $(REPAIR),$(if $(SEED),hand,both)) $(if $(SEED),-sim.seed=$(SEED) -sim.lines=$(or $(LINES),150),$(if $(filter command environment,$(firstword $(origin N))),-sim.n=$(N),-sim.time=$(or $(TIME),10m)) -sim.cpus=$(or $(CPUS),1)) | grep -v '^=== '
+sim: ## worlds of N seeds, or for TIME (10m), on CPUS (1), with REPAIR=hand, steward, both, frozen or (default) all; then histories of backups; or one world: SEED=... LINES=150
+	$(SIM) -sim.repair=$(or $(REPAIR),$(if $(SEED),hand,all)) $(if $(SEED),-sim.seed=$(SEED) -sim.lines=$(or $(LINES),150),$(if $(filter command environment,$(firstword $(origin N))),-sim.n=$(N),-sim.time=$(or $(TIME),10m)) -sim.cpus=$(or $(CPUS),1)) | grep -v '^=== '
 	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./s3sync/journal ./s3sync/view -run '^TestK' -rapid.checks 20000)
 
 .PHONY: test-sim
-test-sim: ## 2,500 worlds, from the commit's seed on
+test-sim: ## 2,500 worlds and 128 frozen ones, from the commit's seed on
 	$(SIM) -sim.n=2500 -sim.first=$(FIRST_SEED) | grep -v '^=== '
+	$(SIM) -sim.repair=frozen -sim.n=128 -sim.first=$(FIRST_SEED) | grep -v '^=== '
 
 .PHONY: mutants
 mutants: ## break each rule on purpose: the tests must notice; BY=daemons: those that tests of daemons hunt; BY=machines: the others

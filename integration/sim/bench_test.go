@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -71,9 +72,7 @@ type bench struct {
 // run says what has happened in the worlds of each family, and fails if a rule was broken.
 func (b *bench) run(t *testing.T) {
 	t.Helper()
-	if b.first = *firstFlag; b.first == 0 {
-		b.first = 1 + rand.Uint64N(1<<40)
-	}
+	b.first = cmp.Or(*firstFlag, b.first, 1+rand.Uint64N(1<<40))
 	b.sums = make([]Count, len(b.families))
 	start := time.Now()
 	var workers sync.WaitGroup

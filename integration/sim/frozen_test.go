@@ -3,9 +3,10 @@ package sim
 import "testing"
 
 // TestFrozenWorlds runs each aimed scenario once, and as many random mixes, under the oracles of availability.
-// Consecutive seeds take turns among the scenarios.
+// Consecutive seeds take turns among the scenarios. These are the first worlds in which mutants are hunted;
+// make sim runs fresh ones.
 func TestFrozenWorlds(t *testing.T) {
-	b := &bench{families: []family{byFreezing}, runs: 2 * len(aimed)}
+	b := &bench{families: []family{byFreezing}, first: 1, runs: 2 * len(aimed)}
 	b.run(t)
 }
 

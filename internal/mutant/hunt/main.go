@@ -53,6 +53,13 @@ var (
 	rare = map[mutant.Mutant]int{mutant.NoDrift: 1400, mutant.VictimBeforeCheckpoint: 16, mutant.StartNotSynced: 6}
 	// returns are worlds in which one thing comes back from the past again and again.
 	returns = hunter{"integration/sim", []string{"-test.run", "^Test(D|R30)"}}
+	// frozen are the simulator's worlds whose faults last. Their oracles must notice each of unavailable, which
+	// restore what a release did wrong, whether or not a test of the rule does too.
+	frozen      = hunter{"integration/sim", []string{"-test.run", "^TestProtocol$", "-sim.repair", "frozen", "-sim.first", "1", "-sim.n", "200"}}
+	unavailable = []mutant.Mutant{
+		mutant.CloseOnQueue, mutant.OneVolumeFirst, mutant.HoldCountsQueue, mutant.NoDeadline, mutant.SocketIsHealth,
+		mutant.PlaceUnreached, mutant.RestoreWaits, mutant.ChangeNeverCancelled, mutant.WorkerFencesWriter,
+	}
 	// own are the tests of the rules that a second one covers (mutant.Covered), and those that
 	// notice at once what the ones for many would find after a while.
 	own = map[mutant.Mutant]hunter{
@@ -200,6 +207,9 @@ func preys() (all []prey) {
 	}
 	hunt(mutant.OfPast(), returns, worlds)
 	hunt(slices.Concat(mutant.Covered(), mutant.OfGateway(), mutant.OfRepair(), mutant.OfOrigin(), mutant.OfAvailability()))
+	for _, m := range unavailable {
+		all = append(all, prey{m, []hunter{frozen}})
+	}
 	hunt(mutant.OfMembers(), members)
 	slices.SortStableFunc(all, func(a, b prey) int { return slices.Index(patient, b.mutant) - slices.Index(patient, a.mutant) })
 	return all
@@ -209,7 +219,7 @@ func preys() (all []prey) {
 // packages that are not named here all tests must.
 var sane = map[string][]string{
 	"logstore":        {"-test.run", "^TestCrash(EverySubset|Random)$", "-crash.time", "1s"},
-	"integration/sim": {"-test.run", "^Test(Protocol$|D)", "-sim.first", "1", "-sim.n", "100"},
+	"integration/sim": {"-test.run", "^Test(Protocol$|D|FrozenWorlds$)", "-sim.first", "1", "-sim.n", "100"},
 	"segmentd":        rules,
 
 	members.pkg: members.args,
