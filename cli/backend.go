@@ -86,6 +86,9 @@ func (b *backend) Describe(ctx context.Context, who nbd.Caller, name string) (nb
 	for _, open := range b.manager.Volumes() {
 		if open.Info().ID == v.ID {
 			e = beside(asked, e, open)
+			if asked.Growing {
+				open.LiftLimits(v.Geometry.Size)
+			}
 		}
 	}
 	return e, nil
