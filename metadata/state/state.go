@@ -52,6 +52,7 @@ import (
 //	   ChangeAccess sets Access.epoch only if it removes a right, and prunes VolumeRecord.attached.
 //	   Copies that are replaced in one step: the commands PlaceAgain and RebuildCopy.
 //	   Rollbacks that are checked only for their growth: CreateVolume.replaces.
+//	   Survivors that did not vote may join when copies are given up: GiveUp.voters.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is
