@@ -111,8 +111,9 @@ func changeAccess(ctx context.Context, c *cli.Context, m *metadata.Client, to me
 func awaitAccess(ctx context.Context, c *cli.Context, m *metadata.Client, v metadata.Volume) (metadata.Volume, error) {
 	ctx, cancel := context.WithTimeout(ctx, accessWithin)
 	defer cancel()
+	gateway := v.Gateway
 	late := time.AfterFunc(accessLate, func() {
-		did(c, "the list is changed; waiting until gateway %s has disconnected the removed clients, or has been fenced", strings.TrimSpace(string(v.Gateway)+" "+v.Description))
+		did(c, "the list is changed; waiting until gateway %s has disconnected the removed clients, or has been fenced", gateway)
 	})
 	defer late.Stop()
 	for v.AccessWaits {
