@@ -206,6 +206,11 @@ func (n *node) loseDisk() {
 	if n.down || n.gone || !n.w.bears(n) {
 		return
 	}
+	n.destroy()
+}
+
+// destroy is loseDisk, whether or not the groups can bear it.
+func (n *node) destroy() {
 	n.crash(0)
 	n.disk = block.DiskID{14: 1, 15: byte(n.no + 1)}
 	for _, r := range n.replicas {

@@ -234,8 +234,7 @@ func (f *frozen) drag() {
 func (f *frozen) destroy(n *node) *outage {
 	return f.once(fmt.Sprintf("the disk of node %d is destroyed", n.no), func() {
 		if f.expendable(n) {
-			n.down = false // or loseDisk leaves it alone
-			n.loseDisk()
+			n.destroy()
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -24,6 +25,7 @@ var (
 		{"one zone after another", (*frozen).zoneAfterZone},
 		{"a zone and a disk", (*frozen).zoneAndDisk},
 		{"slow disks", (*frozen).slowness},
+		{"too many disks", (*frozen).tooManyDisks},
 	}
 )
 
@@ -169,4 +171,29 @@ func (f *frozen) zoneAndDisk() {
 func (f *frozen) slowness() {
 	f.slowDisks(f.some(4))
 	f.stir(1)
+}
+
+// tooManyDisks destroys so many voters of a group that it cannot write, but that one of the others still has
+// every acknowledged write: three of six, or two of four while a zone is left out.
+func (f *frozen) tooManyDisks() {
+	w := f.w
+	if w.rng.IntN(2) == 0 {
+		defer f.end(f.takeOut(f.zone(w.rng.IntN(zones))))
+		f.pass(f.reduceAfter + grace)
+	}
+	cfg, placed := w.meta.config(0)
+	if !placed || cfg.Joint() {
+		return
+	}
+	voters := nodes(w.nodesOf(cfg, cfg.Sets[0]))
+	w.rng.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
+	victims := voters[:whole.Of(len(voters)).Write-1]
+	f.once(fmt.Sprintf("the disks of %v are destroyed", victims), func() {
+		for _, n := range victims {
+			n.destroy()
+		}
+	})
+	if w.rng.IntN(2) == 0 {
+		f.killGateway()
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -146,6 +147,8 @@ var (
 	removeNode  = regexp.MustCompile(`sextant node remove (n\d+)`)
 	reduceZone  = regexp.MustCompile(`sextant pg reduce v --all --zone (z\d)`)
 	restoreZone = regexp.MustCompile(`sextant pg restore v --all`)
+	cancelFirst = regexp.MustCompile(`are lost permanently, first cancel .* (sextant pg replace v (\d+) --cancel)`)
+	trustRest   = regexp.MustCompile(`sextant pg trust v --all --lost (n\d+(?:,n\d+)*)`)
 )
 
 // repairNamed fixes the hardware and the network that a problem points to. A fault that no problem points to stays.
@@ -214,7 +217,64 @@ func (f *frozen) tryCommand(advice string) (command string, err error) {
 			return leader.RestoreGroup(ctx, &pb.RestoreGroupRequest{Volume: "v", Pg: i})
 		})
 	}
+	if m := cancelFirst.FindStringSubmatch(advice); m != nil && slices.ContainsFunc(f.w.nodes, func(n *node) bool { return n.gone }) {
+		group, _ := strconv.Atoi(m[2]) // it is digits
+		cfg, _ := f.w.meta.config(group)
+		_, err = leader.CancelChange(ctx, &pb.ChangeRequest{Volume: volume[:], Epoch: uint32(f.w.meta.epoch()), Pg: uint32(group), Membership: uint32(cfg.Membership)})
+		return m[1], err
+	}
+	if m := trustRest.FindStringSubmatch(advice); m != nil {
+		if lost := strings.Split(m[1], ","); !slices.ContainsFunc(lost, func(id string) bool { return !f.node(id).gone }) {
+			return m[0], f.trust(lost)
+		}
+	}
 	return "", nil
+}
+
+// trust does what pg trust --all --lost does: it asks the copies of each group where they stand (L12).
+func (f *frozen) trust(lost []string) error {
+	w := f.w
+	for _, cfg := range w.meta.groups() {
+		stands := make([]metadata.CopyStand, len(cfg.Segments))
+		for k, s := range cfg.Segments {
+			switch n := w.nodes.of(s); {
+			case slices.Contains(lost, string(n.name)):
+				stands[k].Presence = metadata.CopyLost
+			case n.down || n.failed || !f.network.reaches(metadataHost, n):
+				stands[k].Presence = metadata.CopySilent
+			case !n.has(s.ID):
+				stands[k].Presence = metadata.CopyAbsent
+			default:
+				r := n.replica(s.ID)
+				stands[k] = metadata.CopyStand{
+					Presence: metadata.CopyPresent, Damaged: r.core.Damaged(), Hydrating: r.hydration.On,
+					SCL: r.chain.SCL(), Readable: r.hydration.Lowest(r.chain.Floor()),
+				}
+			}
+		}
+		plan, err := metadata.PlanTrust(&cfg, whole, stands, w.meta.state.Level())
+		if errors.Is(err, metadata.ErrNoTrustNeeded) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		ids := func(copies []int) (all [][]byte) {
+			for _, id := range cfg.SegmentIDs(copies) {
+				all = append(all, metadata.IDToPB(id))
+			}
+			return all
+		}
+		w.Count.GivenUp++
+		f.changedAt = w.now // the command closes the volume, which disconnects all its clients
+		if _, err := w.meta.leader.TrustGroup(context.Background(), &pb.TrustGroupRequest{
+			Volume: volume[:], Pg: uint32(cfg.Index), Membership: uint32(cfg.Membership), Scl: uint64(plan.Reached),
+			Lost: ids(plan.Lost), Rebuild: ids(plan.Rebuild), Voters: ids(plan.Voters),
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // allGroups runs a command with --all, which skips groups that are changing or have nothing to change.
