@@ -1,0 +1,68 @@
+//go:build system
+
+package integration
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sextantdisk/sextant/integration/cluster"
+)
+
+// TestL12OnlyTheZoneThatWasLeftOutSurvives: all voters of a reduced group are lost. The zone
+// that was left out has caught up by gossip, and the group goes on from its copies. The same
+// command rescues an idle volume whose six copies all voted.
+func TestL12OnlyTheZoneThatWasLeftOutSurvives(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Extra: rollingLogs()})
+	sextant := func(args ...string) []byte {
+		t.Helper()
+		out, err := c.Sextant(t.Context(), args...)
+		if err != nil {
+			t.Fatalf("sextant %s: %v\n%s", strings.Join(args, " "), err, out)
+		}
+		return out
+	}
+	type stand struct{ State, SCL string }
+	even := func(volume string) func() bool {
+		return func() bool {
+			var all []stand
+			if err := json.Unmarshal(sextant("pg", "trust", volume, "0", "--output", "json"), &all); err != nil {
+				t.Fatal(err)
+			}
+			return len(all) == 6 && !slices.ContainsFunc(all, func(s stand) bool { return s != stand{"whole", all[0].SCL} })
+		}
+	}
+	data := written{}
+	for _, volume := range []string{"idle", "v"} {
+		mustCreateSized(t, c, volume, "8MiB", "8MiB")
+		data.put(t, c, volume, 0, 1)
+		await(t, time.Minute, "all copies are made", even(volume))
+	}
+	conn := dial(t, c.URI(0, "v")) // a gateway carries the change out
+	defer conn.Close()
+	kept := c.Zone(2)
+	sextant("pg", "reduce", "v", "--all", "--zone", kept, "--wait")
+	data.put(t, c, "v", 0, 2)
+	await(t, 3*time.Minute, "the zone has caught up", even("v"))
+
+	c.Gateways[0].Kill()
+	var lost []string
+	for i, d := range c.Segments {
+		if c.Zone(i) != kept {
+			lost = append(lost, d.Addr("node"))
+			d.Kill()
+		}
+	}
+	await(t, time.Minute, "given up", func() bool { // refused while the nodes count as up
+		_, err := c.Sextant(t.Context(), "pg", "trust", "--all-volumes", "--lost", strings.Join(lost, ","))
+		return err == nil
+	})
+	mustStart(t, c.Gateways[0])
+	data.check(t, c)
+	data.put(t, c, "v", 0, 3)
+	sextant("pg", "show", "v", "0", "--digest", "--deep")
+}
