@@ -12,6 +12,9 @@ import (
 // header of its batch; if the header is lost, the highest LSN that a settled block can
 // have stands in for it.
 
+// VersionSpan identifies a version of a block to another copy of its group.
+type VersionSpan = chain.Span
+
 // version is what the index held for a block at one moment.
 type version struct {
 	index.Found

@@ -3,7 +3,6 @@ package segmentd
 import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/logstore"
-	"github.com/sextantdisk/sextant/logstore/chain"
 	"github.com/sextantdisk/sextant/segmentd/segment"
 	"github.com/sextantdisk/sextant/wire"
 )
@@ -70,7 +69,7 @@ func readVersion(log *logstore.Segment, m *wire.Read, dst *logstore.ReadResult) 
 	if m.Count != 1 {
 		return block.Errorf(block.Invalid, "a repair reads one block at a time, not %d", m.Count)
 	}
-	return log.ReadVersion(m.Block, chain.Span{Since: m.Since, At: m.At}, dst)
+	return log.ReadVersion(m.Block, logstore.VersionSpan{Since: m.Since, At: m.At}, dst)
 }
 
 // handleMap says what is allocated, without reading it.
