@@ -52,7 +52,7 @@ func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error
 	defer cancel()
 	var crowded string
 	if v.PGs > 0 && !c.Bool("now") {
-		crowded = tooFull(ctx, m)
+		crowded = tooFull(ctx, m, v.Quorum)
 	}
 	var stays time.Duration
 	err = whenUnused(ctx, func() (err error) {
@@ -113,9 +113,9 @@ func toDelete(ctx context.Context, m *metadata.Client, name string, forGood bool
 	return v, block.Errorf(block.Exists, "%s is the name of a volume and of a deleted one; give the id of the one that is to go for good: %s for the volume, %s for the deleted one", name, v.ID, deleted.ID)
 }
 
-// tooFull says which nodes are too full for new groups: for these the service takes the room of deleted volumes (H24).
-// It is empty if there are none, or if that is not known: no volume stays for it.
-func tooFull(ctx context.Context, m *metadata.Client) string {
+// tooFull says which nodes are too full for new groups: for these the service may take the room of deleted volumes (H24).
+// It is empty if groups with quorum q can be placed elsewhere and no disk is nearly full, or if that is not known.
+func tooFull(ctx context.Context, m *metadata.Client, q metadata.Quorum) string {
 	settings, err := m.Settings(ctx)
 	if err != nil {
 		return ""
@@ -125,9 +125,14 @@ func tooFull(ctx context.Context, m *metadata.Client) string {
 		return ""
 	}
 	upTo := settingOf(settings, setting.PlaceUpTo.Name).Value
+	for i := range nodes {
+		nodes[i].PlaceUpTo = int(upTo)
+	}
+	_, err = placement.Choose(nodes, q)
 	var full []string
 	for _, n := range nodes {
-		if n.PlaceUpTo = int(upTo); n.Up && n.State != metadata.NodeRemoved && n.Health.Failed == "" && placement.Full(n) {
+		needed := errors.Is(err, block.NoSpace) || n.Health.Fullness >= metadata.NearlyFull
+		if needed && n.Usable() && n.State != metadata.NodeRemoved && placement.Full(n) {
 			full = append(full, string(n.ID))
 		}
 	}

@@ -12,8 +12,9 @@ type Remedies struct {
 	LeftOut []block.NodeID
 	// Blocked counts the groups with fewer copies on usable nodes than a write quorum.
 	Blocked int
-	// Lost are the nodes to give up so that the blocked groups continue with the rest (R30). It is empty if some
-	// group has no copy left. Cancel are the blocked groups whose changes must be cancelled first.
-	Lost   []block.NodeID
+	// Cancel are the blocked groups that could write with their old quorum set alone.
 	Cancel []block.PGIndex
+	// Lost are the nodes to give up so that the blocked groups continue with the rest (R30). It is empty if some
+	// group has no copy left.
+	Lost []block.NodeID
 }

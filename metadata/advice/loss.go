@@ -153,7 +153,7 @@ func restoreAdvice(st metadata.Status, vs metadata.VolumeStatus, zone block.Zone
 	case !r.Restore:
 		return "wait some seconds: the volume is being opened, or the metadata service has a new leader"
 	case !own:
-		return "the copies are on usable nodes, and catch up when you run: " + restore
+		return restore + "; the copies are on usable nodes, and catch up then"
 	case st.RepairPaused > 0:
 		return "repair is paused; to take the copies back now: " + restore
 	}

@@ -65,10 +65,24 @@ func reduce(vs metadata.VolumeStatus) string {
 	return fmt.Sprintf("sextant pg reduce %s --all --zone %s", vs.Volume.Name, vs.Remedies.Reduce[0])
 }
 
+// cancel is the command that cancels the change of a group, and of all others if it is about a zone.
+func cancel(vs metadata.VolumeStatus, pg block.PGIndex) string {
+	i := slices.IndexFunc(vs.Changes, func(c metadata.PGChange) bool { return c.PG == pg })
+	switch {
+	case i < 0 || vs.Changes[i].Zone == "":
+		return fmt.Sprintf("sextant pg replace %s %d --cancel", vs.Volume.Name, pg)
+	case vs.Changes[i].Back:
+		return "sextant pg restore " + vs.Volume.Name + " --all --cancel"
+	}
+	return fmt.Sprintf("sextant pg reduce %s --all --zone %s --cancel", vs.Volume.Name, vs.Changes[i].Zone)
+}
+
 // unblock is what to do about groups that have too few copies to write, or to open.
 func unblock(st metadata.Status, vs metadata.VolumeStatus) string {
 	name, r := vs.Volume.Name, &vs.Remedies
 	switch {
+	case len(r.Cancel) > 0:
+		return "start the nodes that are down, or cancel the change that needs them: " + cancel(vs, r.Cancel[0])
 	case reduce(vs) != "":
 		return "start the nodes that are down, or continue without the zone, which gives up no copy: " + reduce(vs)
 	case r.Blocked == 0:
@@ -81,9 +95,6 @@ func unblock(st metadata.Status, vs metadata.VolumeStatus) string {
 	do := "start the nodes that are down; if " + join(r.Lost, ", ") + " are lost permanently, "
 	if slices.ContainsFunc(nodesOf(st, r.Lost), func(n metadata.Node) bool { return n.Up }) {
 		return do + "stop their daemons, and this line will show how to continue without them"
-	}
-	if len(r.Cancel) > 0 {
-		return do + fmt.Sprintf("first cancel the changes of %s, beginning with: sextant pg replace %s %d --cancel", block.Counted(len(r.Cancel), "group"), name, r.Cancel[0])
 	}
 	return do + fmt.Sprintf("continue with the copies that are left: sextant pg trust %s --all --lost %s", name, join(r.Lost, ","))
 }

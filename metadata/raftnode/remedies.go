@@ -66,7 +66,7 @@ func (k *knowledge) survey(vs *metadata.VolumeStatus, marks *state.Marks, unusab
 		if g.Needed(v.Quorum, g.Marked) != 0 {
 			r.Blocked++
 			hopeless = hopeless || g.Sets[0]&^g.Marked == 0 && !g.Reduced
-			if g.Sets[1] != 0 {
+			if old := (metadata.Copies{Sets: [2]uint32{g.Sets[0]}}); old.Needed(v.Quorum, g.Marked) == 0 {
 				r.Cancel = append(r.Cancel, g.PG)
 			}
 		}

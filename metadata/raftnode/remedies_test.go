@@ -130,6 +130,17 @@ func TestL9AdviceAfterAZoneIsLost(t *testing.T) {
 	d.must(d.c.RestoreGroup(within(t), "v", 0))
 }
 
+// TestL10OperatorIsAdvisedToCancel a change of which only the old set can write. No copy has to be given up.
+func TestL10OperatorIsAdvisedToCancel(t *testing.T) {
+	d := newBadDay(t)
+	d.reduce("c")
+	for i := range block.PGIndex(2) {
+		d.must(d.c.RestoreGroup(within(t), "v", i))
+	}
+	d.lose("a1", "c1", "c2")
+	d.wantAdvice("the zone and one disk fail during a restore", "pg restore v --all --cancel")
+}
+
 // TestL9AdviceNamesAnIdleVolume that could not be opened.
 func TestL9AdviceNamesAnIdleVolume(t *testing.T) {
 	d := newBadDay(t)
