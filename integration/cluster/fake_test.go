@@ -3,6 +3,7 @@ package cluster
 import (
 	"bufio"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"os/signal"
@@ -41,6 +42,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
+// hang blocks until the process is killed. In a build without cgo, the runtime
+// would report an empty select as a deadlock and exit.
+func hang() { <-time.After(math.MaxInt64) }
+
 func fake(mode string, args []string) {
 	fmt.Println("a line before", strings.Join(args, " "))
 	fmt.Fprintln(os.Stderr, "a line of standard error")
@@ -48,10 +53,10 @@ func fake(mode string, args []string) {
 	case fakeDies:
 		os.Exit(3)
 	case fakeSilent:
-		select {}
+		hang()
 	case fakeGarbled:
 		fmt.Println("ready at once")
-		select {}
+		hang()
 	case fakeForking:
 		fakeParent()
 	}
@@ -113,7 +118,7 @@ func fakeParent() {
 		os.Exit(1)
 	}
 	fmt.Println("ready")
-	select {}
+	hang()
 }
 
 // fakeEnviron is the environment of a fake daemon: its mode, and no waiting
