@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 )
 
@@ -125,9 +126,7 @@ func TestScarcityEndsWaitingWhenTheStoreCloses(t *testing.T) {
 		t.Fatalf("the write does not wait: %v", err)
 	case <-time.After(100 * time.Millisecond):
 	}
-	if s.Flushing() > 50*time.Millisecond {
-		t.Fatal("waiting for memory counts as a flush that hangs")
-	}
+	testutil.Eventually(t, "waiting for memory not to count as a flush", func() bool { return s.Flushing() == 0 })
 	must(t, s.Close())
 	wantKind(t, <-done, block.Unavailable)
 	must(t, s.Failed())

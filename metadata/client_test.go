@@ -70,6 +70,22 @@ func (m *member) calls() int {
 	return m.mu.calls
 }
 
+// refuses returns the error of a call that m refuses until its deadline. The deadline
+// doubles until m was asked twice, which proves that the client has received a refusal.
+func (m *member) refuses(t *testing.T, c *metadata.Client) (err error) {
+	for limit, calls := 100*time.Millisecond, 0; calls < 2 && limit < time.Minute; limit *= 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		before := m.calls()
+		_, err = c.Volumes(ctx)
+		calls = m.calls() - before
+		cancel()
+		if err == nil {
+			break
+		}
+	}
+	return err
+}
+
 func (m *member) ListVolumes(context.Context, *pb.ListVolumesRequest) (*pb.ListVolumesReply, error) {
 	return &pb.ListVolumesReply{}, m.called()
 }
@@ -228,15 +244,7 @@ func TestClientRepeatsUntilThereIsALeader(t *testing.T) {
 
 func TestClientGivesUpWithItsContext(t *testing.T) {
 	m := newMember(t, always(&metadata.Redirect{Reason: "no leader yet"}))
-	var err error
-	// The error can quote the member only if its answer came in time. A second call proves that.
-	for limit, calls := 100*time.Millisecond, 0; calls < 2 && limit < time.Minute; limit *= 2 {
-		ctx, cancel := context.WithTimeout(t.Context(), limit)
-		before := m.calls()
-		_, err = dial(t, metadata.Options{}, m.addr).Volumes(ctx)
-		calls = m.calls() - before
-		cancel()
-	}
+	err := m.refuses(t, dial(t, metadata.Options{}, m.addr))
 	if !errors.Is(err, block.Unavailable) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no leader yet") {
 		t.Fatal(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	grpcmd "google.golang.org/grpc/metadata"
@@ -159,9 +158,7 @@ func TestD8NothingIsListedWhileThereIsALeader(t *testing.T) {
 	m := newMember(t, always(&metadata.Redirect{Reason: "begins anew"}))
 	ask := func(c *metadata.Client) {
 		t.Helper()
-		short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
-		if _, err := c.Volumes(short); err == nil {
+		if m.refuses(t, c) == nil {
 			t.Error("a member that begins anew has answered")
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -169,7 +170,16 @@ func TestT32LostVolumeEndsWithoutReply(t *testing.T) {
 // CompleteLater queues, Flush of the connection sends.
 func TestCompleteLaterWaitsForFlush(t *testing.T) {
 	held := make(chan *nbd.Request, 10)
-	s, _ := serve(t, holding(held))
+	var submitted atomic.Int32
+	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
+		b.Hook = func(r *nbd.Request) bool {
+			if submitted.Add(1) > 3 {
+				return false
+			}
+			held <- r
+			return true
+		}
+	})
 	one, two := session(t, s, "disk"), session(t, s, "disk")
 	var reqs []*nbd.Request
 	var conns []nbd.Flusher
@@ -178,7 +188,10 @@ func TestCompleteLaterWaitsForFlush(t *testing.T) {
 		r := <-held
 		reqs, conns = append(reqs, r), append(conns, r.Conn())
 	}
-	<-time.After(20 * time.Millisecond) // the readers kick, flush and wait again
+	// This reply shows that the reader has reached its last flush, which then has time to return.
+	one.request(0, flush, 3, 0, 0, nil)
+	one.wantSimple(3, nbd.OK)
+	<-time.After(20 * time.Millisecond)
 	for _, r := range reqs {
 		r.CompleteLater(nil)
 	}

@@ -35,11 +35,14 @@ func TestD7LeaderThatLacksHistoryStops(t *testing.T) {
 		c.SetSeen(cluster, seen(has)) // a lower position changes nothing, so a new client
 		late := client(t, n.Addr())
 		late.SetSeen(cluster, seen(has))
-		short, cancel := context.WithTimeout(context.Background(), time.Second)
-		if _, err := late.Volumes(short); !errors.Is(err, block.Unavailable) {
-			t.Errorf("%s: it answered: %v", name, err)
-		}
-		cancel()
+		eventually(t, "the leader stops", func() bool { // a call may time out before it arrives
+			short, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			if _, err := late.Volumes(short); !errors.Is(err, block.Unavailable) {
+				t.Fatalf("%s: it answered: %v", name, err)
+			}
+			return n.Err() != nil
+		})
 		wantFailure(t, n, block.Mismatch, "a leader that lacks what was agreed")
 		n.Close()
 		if again, err := Start(within(t), cfg); !errors.Is(err, block.Mismatch) || !strings.Contains(err.Error(), "lacks what others have seen agreed up to "+seen(has).String()) {
