@@ -143,7 +143,7 @@ func startGateway(ctx context.Context, log *slog.Logger, client *metadata.Client
 	go (&tender{m: client, plan: plan, cluster: info.Cluster, manager: g.manager, archive: g.archive, log: log, seen: found, turns: newTurns()}).run(ctx)
 	g.watch = &backupWatch{m: client, plan: plan, cluster: info.Cluster, archive: g.archive, seen: found, log: log, lists: savedLists{volume: client.Volume}, as: metadata.BackupTrouble{Gateway: name, Description: described}}
 	go g.watch.run(ctx)
-	check := &keyCheck{keys: ring, gateway: name, volumes: client.Volumes, clock: clock.Real()}
+	check := &keyCheck{keys: ring, gateway: name, client: client, clock: clock.Real()}
 	open := cfg.tls.openByDefault(g.listeners)
 	if open {
 		log.Warn("NBD clients are admitted without TLS or a certificate, because --certs is given without --tls; choose --tls require, or --tls on to keep admitting them")

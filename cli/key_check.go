@@ -3,11 +3,13 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume/holder"
@@ -26,7 +28,7 @@ const (
 type keyCheck struct {
 	keys    *keyring
 	gateway metadata.GatewayID
-	volumes func(context.Context) ([]metadata.Volume, error)
+	client  *metadata.Client
 	clock   clock.Clock
 
 	token  holder.TokenRenewer
@@ -81,16 +83,36 @@ func (k *keyCheck) step(ctx context.Context) {
 	}
 }
 
-// check unwraps the keys of the volumes that this gateway serves, and of those that are
+// volumes returns the encrypted volumes that this gateway serves, and those that are
 // encrypted for one of its key services, for which it may be the standby.
+func (k *keyCheck) volumes(ctx context.Context) ([]metadata.Volume, error) {
+	all, err := k.client.Volumes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var volumes []metadata.Volume
+	for i := range all {
+		if !k.responsibleFor(&all[i]) {
+			continue
+		}
+		v, err := k.client.Volume(ctx, all[i].ID.String()) // the list omits the wrapped keys
+		switch {
+		case errors.Is(err, block.NotFound): // deleted meanwhile
+		case err != nil:
+			return nil, err
+		case k.responsibleFor(&v):
+			volumes = append(volumes, v)
+		}
+	}
+	return volumes, nil
+}
+
+// check reads the key files and unwraps the keys of volumes. It returns nil if all succeed.
 func (k *keyCheck) check(ctx context.Context, volumes []metadata.Volume) *metadata.GatewayNotice {
 	secrets, err := k.keys.open()
 	failed := metadata.GatewayNotice{Kind: metadata.NoticeKeys}
 	for i := range volumes {
 		v := &volumes[i]
-		if v.Keys == nil || v.Deleting || !k.responsibleFor(v) {
-			continue
-		}
 		if _, why := holder.Unlock(ctx, v, secrets, holder.Owner{Who: "this gateway", Flag: "--volume-keys"}); why != nil {
 			failed.Names = append(failed.Names, v.Name)
 			err = cmp.Or(err, why)
@@ -104,6 +126,9 @@ func (k *keyCheck) check(ctx context.Context, volumes []metadata.Volume) *metada
 }
 
 func (k *keyCheck) responsibleFor(v *metadata.Volume) bool {
+	if v.Keys == nil || v.Deleting {
+		return false
+	}
 	return v.Gateway == k.gateway && v.State != metadata.Closed ||
 		slices.ContainsFunc(v.Keys.Holders, func(h metadata.KeyHolder) bool { return slices.Contains(k.keys.names, h.Name) })
 }

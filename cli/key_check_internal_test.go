@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"encoding/json"
 	"log/slog"
 	"net/http"
@@ -81,15 +80,20 @@ func standby(t *testing.T, renewable bool) (*keyCheck, *expiringVault) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := metadata.Volume{ID: block.VolumeID{1}, Name: "db"}
-	if v.Keys, err = holder.Create(t.Context(), v.ID, []holder.Holder{h}); err != nil {
+	m := loneMember(t)
+	listedVolume(t, m, "plain", "*")
+	spec := metadata.VolumeSpec{
+		ID: metadata.NewVolumeID(), Name: "db", Geometry: block.Geometry{Size: block.MiB, PGSize: block.MiB},
+		Quorum: metadata.DefaultQuorum, AllowUnplaceable: true,
+	}
+	if spec.Keys, err = holder.Create(t.Context(), spec.ID, []holder.Holder{h}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.CreateVolume(t.Context(), spec); err != nil {
 		t.Fatal(err)
 	}
 	vault.unwraps = 0
-	return &keyCheck{
-		keys: &keyring{names: h.Names(), log: slog.New(slog.DiscardHandler)}, gateway: "g-1", clock: fake,
-		volumes: func(context.Context) ([]metadata.Volume, error) { return []metadata.Volume{{Name: "plain"}, v}, nil },
-	}, vault
+	return &keyCheck{keys: &keyring{names: h.Names(), log: slog.New(slog.DiscardHandler)}, gateway: "g-1", client: m, clock: fake}, vault
 }
 
 func (v *expiringVault) pass(t *testing.T, k *keyCheck, d time.Duration) {
