@@ -88,10 +88,10 @@ func (o *opening) tell() {
 	var told []block.PGIndex
 	for first := true; ; {
 		o.await()
-		if o.ctx.Err() != nil {
-			return
-		}
 		left := o.unopened()
+		if o.ctx.Err() != nil || o.ended() != nil {
+			return // left may lack groups that were abandoned unopened (U3)
+		}
 		o.rereadReached(left)
 		if len(left) > metadata.MaxUnopened || !first && slices.Equal(left, told) {
 			continue
