@@ -101,10 +101,10 @@ func (k *knowledge) trashOn(id block.NodeID) (names []string) {
 	return names
 }
 
-// destroy deletes a deleted volume for good.
+// destroy purges a volume from the trash. Error kind: Stale: it was opened or undeleted meanwhile.
 func (d *duties) destroy(ctx context.Context, v metadata.Volume, why string) error {
 	_, err := d.propose(ctx, &pb.Command{Event: done("volume "+v.Name, "was deleted, and is gone for good now: %s", why), Body: &pb.Command_DeleteVolume{DeleteVolume: &pb.DeleteVolume{
-		Id: metadata.IDToPB(v.ID), Epoch: uint32(v.Epoch),
+		Id: metadata.IDToPB(v.ID), Epoch: uint32(v.Epoch), Purge: true,
 	}}})
 	return err
 }

@@ -168,3 +168,23 @@ func TestD8NextLeaderTellsCards(t *testing.T) {
 		t.Errorf("the next leader tells a segment daemon to renew the cards of %v", told)
 	}
 }
+
+// TestH24PurgeSparesAnUndeletedVolume checks a volume that is undeleted after the leader has chosen to purge it.
+func TestH24PurgeSparesAnUndeletedVolume(t *testing.T) {
+	_, n, c := leased(t)
+	sixDaemons(t, c)
+	inTrash(t, c, "v", 7*24*time.Hour)
+	chosen, err := n.deletedVolume("v")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.UndeleteVolume(within(t), "v", ""); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.destroy(t.Context(), chosen, "new groups need the room"); !errors.Is(err, block.Stale) {
+		t.Errorf("purging it: %v", err)
+	}
+	if _, err := c.Volume(within(t), "v"); err != nil {
+		t.Errorf("the volume was undeleted, and now: %v", err)
+	}
+}

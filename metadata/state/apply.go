@@ -130,7 +130,7 @@ func (vs *volumes) dispatch(c *pb.Command) Result {
 	case *pb.Command_NoteRewritten:
 		return change(vs.writersVolume, b.NoteRewritten.GetVolume(), b.NoteRewritten, (*Volume).noteRewritten)
 	case *pb.Command_DeleteVolume:
-		return Result{Err: vs.deleteVolume(b.DeleteVolume)}
+		return Result{Err: vs.deleteVolume(b.DeleteVolume, c.GetVersion())}
 	case *pb.Command_UndeleteVolume:
 		return vs.undeleteVolume(b.UndeleteVolume)
 	case *pb.Command_NoteSnapshot:

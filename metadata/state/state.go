@@ -53,6 +53,7 @@ import (
 //	   Copies that are replaced in one step: the commands PlaceAgain and RebuildCopy.
 //	   Rollbacks that are checked only for their growth: CreateVolume.replaces.
 //	   Survivors that did not vote may join when copies are given up: GiveUp.voters.
+//	   Purges that spare a volume that was undeleted: DeleteVolume.purge.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is

@@ -20,7 +20,10 @@ const maxTrashed = metadata.MaxVolumes
 // gone reports whether the volume was deleted, if only so that it can still be had back.
 func (v *Volume) gone() bool { return v.deleting || v.trashed > 0 }
 
-func (vs *volumes) deleteVolume(c *pb.DeleteVolume) error {
+// purgeLevel is the first level at which DeleteVolume.purge counts. Older members ignore the field.
+const purgeLevel = 7
+
+func (vs *volumes) deleteVolume(c *pb.DeleteVolume, version uint32) error {
 	id, err := metadata.IDFromPB[block.VolumeID]("volume", c.GetId())
 	if err != nil {
 		return err
@@ -31,6 +34,8 @@ func (vs *volumes) deleteVolume(c *pb.DeleteVolume) error {
 		return block.Errorf(block.NotFound, "volume %s does not exist", id)
 	case v.deleting || v.trashed > 0 && c.GetSeconds() > 0: // the same request again
 		return nil
+	case c.GetPurge() && v.trashed == 0 && version >= purgeLevel:
+		return block.Errorf(block.Stale, "volume %s was undeleted while it was to be purged", v.name)
 	case v.epoch != seen:
 		return block.Errorf(block.Stale, "volume %s was opened at epoch %d while it was to be deleted at epoch %d", v.name, v.epoch, seen)
 	}
