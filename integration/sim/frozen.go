@@ -64,7 +64,7 @@ func (f *Faults) freeze(rng *rand.Rand) {
 func newFrozen(w *World) *frozen {
 	rng := w.rng
 	f := &frozen{
-		w: w, scenario: mix, network: network{clock: &w.timeline, uplink: 10e9 / 8}, gatewayZone: rng.IntN(zones),
+		w: w, scenario: mix, network: network{clock: &w.timeline, uplink: wideUplink}, gatewayZone: rng.IntN(zones),
 		repairAfter: pick(rng, 20*time.Second, time.Minute, 10*time.Minute), reduceAfter: pick(rng, 20*time.Second, time.Minute),
 		frozenFor: 2*grace + 3*slowFlush, promised: map[int]bool{}, rebuildAt: map[int]time.Duration{}, droppedAt: -forever,
 	}
@@ -140,6 +140,7 @@ func (f *frozen) run() {
 	for len(f.outages) > 0 {
 		f.end(f.outages[0])
 	}
+	f.network.uplink = wideUplink // or what a burst has queued takes longer than healWithin
 }
 
 // judgeHarm replays the seed with automatic actions off from the freeze on. Every client that is served

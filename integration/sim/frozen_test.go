@@ -10,6 +10,13 @@ func TestFrozenWorlds(t *testing.T) {
 	b.run(t)
 }
 
+// TestFrozenSeedsThatFailed runs what failed once again.
+func TestFrozenSeedsThatFailed(t *testing.T) {
+	byFreezing.repeat(t, map[uint64]string{
+		2341: "writes that had failed in an outage did not count as queued: the oracle's own mistake (queued)",
+	})
+}
+
 // TestSameSeedSameFrozenWorld checks that the real leader adds no randomness. The No harm oracle relies on
 // that, because it replays a seed.
 func TestSameSeedSameFrozenWorld(t *testing.T) {

@@ -29,6 +29,7 @@ type progress struct {
 	eligibleAt  time.Duration         // since when it has been eligible
 	slowAt      time.Duration         // when it last depended on a slow disk
 	burstAt     time.Duration         // when it last had a burst in flight
+	backlog     block.ByteCount       // the most that it had queued
 	failedAt    time.Duration         // when it last got an error
 	cutAt       time.Duration         // when it was last disconnected
 	stalledAt   time.Duration         // when it was last without progress for too long
@@ -136,6 +137,18 @@ func (t *tenant) slowed() bool {
 	})
 }
 
+// queued returns the bytes that the tenant has written and that are not committed. They include writes that
+// have failed: those stay in the ring, and later ones wait behind them (B7).
+func (t *tenant) queued() (sum block.ByteCount) {
+	for _, i := range t.groups {
+		if x := t.f.gateway.group[i]; x != nil {
+			_, bytes := x.machine.Pending()
+			sum += bytes
+		}
+	}
+	return sum
+}
+
 // allowance returns how long a request of the tenant may take. Under overload it waits behind its own bytes,
 // at a fair share of the uplink, and behind what L1 lets others queue on each link.
 func (t *tenant) allowance() time.Duration {
@@ -152,7 +165,7 @@ func (t *tenant) allowance() time.Duration {
 	}
 	d += f.network.takes(ahead * block.ByteCount(len(f.w.nodes)))
 	if t.burstAt != 0 && now-t.burstAt <= grace {
-		own := 2 * admitted * block.ByteCount(bursting)
+		own := 2 * t.backlog * block.ByteCount(bursting)
 		d, ahead = d+f.network.takes(own*members), ahead+own
 	}
 	if t.slowAt != 0 && now-t.slowAt <= grace {
@@ -180,8 +193,8 @@ func (t *tenant) failed(what string) {
 // judge is called every second.
 func (t *tenant) judge() {
 	w := t.f.w
-	if t.inFlight > block.MiB {
-		t.burstAt = w.now
+	if queued := t.queued(); queued > block.MiB {
+		t.burstAt, t.backlog = w.now, max(t.backlog, queued)
 	}
 	if !t.eligible() {
 		t.eligibleAt = w.now

@@ -17,6 +17,9 @@ const (
 	hosts
 )
 
+// wideUplink is 10 Gbit/s, in bytes.
+const wideUplink block.ByteCount = 10e9 / 8
+
 func (n *node) host() host { return host(n.no) }
 
 // network knows which packets are dropped. Nobody is told of a drop.
