@@ -178,18 +178,7 @@ func makeFrom(ctx context.Context, c *cli.Context, m *metadata.Client, name stri
 	}
 	spec.Replaces = replaced.ID
 	called := replaced.Name
-	create := func() (metadata.Volume, error) {
-		v, err := m.CreateVolume(ctx, spec)
-		if errors.Is(err, block.Unavailable) && ctx.Err() == nil && spec.Quorum == metadata.DefaultQuorum {
-			small := spec
-			small.Quorum = metadata.Quorum{Copies: 3, Write: 2, Read: 2}
-			if v, failed := m.CreateVolume(ctx, small); failed == nil {
-				did(c, "volume %s has 3 copies: the cluster has no place for 6", cmp.Or(called, name))
-				return v, nil
-			}
-		}
-		return v, err
-	}
+	create := func() (metadata.Volume, error) { return createWhereItFits(ctx, c, m, spec, cmp.Or(called, name)) }
 	info, err := m.ClusterInfo(ctx)
 	if err != nil {
 		return metadata.Volume{}, err
@@ -244,6 +233,20 @@ func makeFrom(ctx context.Context, c *cli.Context, m *metadata.Client, name stri
 		did(c, "snapshots of volume %s are found by its id only: %v", from.name, failed)
 	}
 	return m.RenameVolume(ctx, v.ID.String(), name)
+}
+
+// createWhereItFits creates a volume, with three copies if the cluster cannot place the usual
+// six. shownName is the volume's name in the message.
+func createWhereItFits(ctx context.Context, c *cli.Context, m *metadata.Client, spec metadata.VolumeSpec, shownName string) (metadata.Volume, error) {
+	v, err := m.CreateVolume(ctx, spec)
+	if errors.Is(err, block.Unavailable) && ctx.Err() == nil && spec.Quorum == metadata.DefaultQuorum {
+		spec.Quorum = metadata.Quorum{Copies: 3, Write: 2, Read: 2}
+		if v, failed := m.CreateVolume(ctx, spec); failed == nil {
+			did(c, "volume %s has 3 copies: the cluster has no place for 6", shownName)
+			return v, nil
+		}
+	}
+	return v, err
 }
 
 // sideBySide does two things at once, and gives the first error.
