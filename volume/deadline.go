@@ -90,13 +90,14 @@ func (d *deadline) cause(err error) error {
 	return err
 }
 
-// watchLinks checks the deadlines of all connections. It sleeps while no group uses a link.
+// watchLinks checks the deadlines of all connections. It sleeps, without a timer, while no
+// group uses a link.
 func (p *Pool) watchLinks() {
+	inUse := func() bool { return slices.ContainsFunc(p.all(), (*link).used) }
+	p.watching.sleep(p.ctx.Done(), inUse)
 	timer := p.cfg.Clock.NewTimer(flow.CheckEvery)
 	defer timer.Stop()
-	inUse := func() bool { return slices.ContainsFunc(p.all(), (*link).used) }
 	for {
-		p.watching.sleep(p.ctx.Done(), inUse)
 		select {
 		case <-p.ctx.Done():
 			return
@@ -105,6 +106,7 @@ func (p *Pool) watchLinks() {
 		for _, l := range p.all() {
 			l.checkDeadlines(p.now())
 		}
+		p.watching.sleep(p.ctx.Done(), inUse)
 		timer.Reset(flow.CheckEvery)
 	}
 }

@@ -1,10 +1,13 @@
 package volume
 
 import (
+	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
@@ -221,4 +224,48 @@ func TestL4SlowFlushCausesNoReconnect(t *testing.T) {
 	c.until(t, l, "the connection to end", func() bool { return l.out.Load() != o })
 	release()
 	g.complete(0, all...)
+}
+
+// A daemon that waits for its disk stops reading. TCP then backs off as it does when packets
+// are lost, but that is no reason to reconnect.
+func TestL4ClosedWindowIsNoPacketLoss(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0") // it never reads
+	testutil.Must(t, err)
+	defer ln.Close()
+	nc, err := net.Dial("tcp", ln.Addr().String())
+	testutil.Must(t, err)
+	socket := nc.(*net.TCPConn)
+	defer socket.Close()
+	go func() {
+		for data := make([]byte, block.MiB); ; {
+			if _, err := socket.Write(data); err != nil {
+				return
+			}
+		}
+	}()
+	raw, err := socket.SyscallConn()
+	testutil.Must(t, err)
+	eventually(t, "TCP to back off twice", func() (twice bool) {
+		testutil.Must(t, raw.Control(func(fd uintptr) {
+			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+			twice = err == nil && info.Backoff >= 2
+		}))
+		return twice
+	})
+	if retransmitting(socket) {
+		t.Error("a closed receive window counts as packet loss")
+	}
+}
+
+// Tests that count the timers of a fake clock rely on this.
+func TestUnusedPoolStartsNoTimers(t *testing.T) {
+	fake := clock.NewFake(time.Time{})
+	p := NewPool(PoolConfig{Clock: fake})
+	defer p.Close()
+	eventually(t, "the pool to sleep", func() bool {
+		return fake.Running() > 0 || p.watching.asleep.Load() && p.hedging.asleep.Load()
+	})
+	if n := fake.Running(); n != 0 {
+		t.Errorf("%d timers are running", n)
+	}
 }

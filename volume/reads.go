@@ -281,6 +281,7 @@ func (s *readSide) measure(took time.Duration) {
 // hedge looks at outstanding reads from time to time: who is late is asked
 // for elsewhere (R15). One goroutine serves all links. It sleeps while nobody reads.
 func (p *Pool) hedge() {
+	p.hedging.sleep(p.ctx.Done(), p.reading)
 	timer := p.cfg.Clock.NewTimer(hedgeEvery)
 	defer timer.Stop()
 	var late []reader

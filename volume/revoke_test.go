@@ -95,7 +95,6 @@ func TestU5FailedWriteIsAwaited(t *testing.T) {
 func TestU5NextClientWaits(t *testing.T) {
 	s, web1, _ := writing(t)
 	s.v.goBy(listOf(2, "web2"))
-	s.v.cfg.Pool.Close() // so that only Meet starts timers
 	met, timers := make(chan error, 1), s.clock.Running()
 	go func() {
 		_, err := s.v.Meet(t.Context(), Client{Name: "web2"})

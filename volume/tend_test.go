@@ -27,7 +27,6 @@ func TestH32KeeperStaysWhileACopyIsInDoubt(t *testing.T) {
 	groups[0].Store(s.group)
 	v.groups.Store(&groups)
 	s.input(pg.Input{Kind: pg.Acked, Member: 2, Ack: &wire.Ack{Identity: wire.Identity{Epoch: 1}, SCL: s.mu.machine.Tail(), Damaged: true, Stamp: 1 << 62}})
-	v.cfg.Pool.Close() // so that only the keeper starts timers
 	done, others := make(chan struct{}), fake.Running()
 	go func() {
 		defer close(done)
