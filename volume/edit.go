@@ -193,7 +193,7 @@ func (g *group) runQueueLocked(b *outbox) {
 // what has waited behind them (B5).
 func (g *group) failHeldEditsLocked(b *outbox) {
 	if g.mu.rmw.Len() == 0 || g.mu.machine.Committing() {
-		return // they wait for records that are within their hold time (L2)
+		return // they wait behind records that commit, which is no failure (L2)
 	}
 	if !g.v.heldOut(0) {
 		return // the gateway has not run for that long

@@ -45,6 +45,12 @@ func scriptedVolume(t *testing.T, fake *clock.Fake, hold time.Duration) *Volume 
 // scriptedIn is another group of such a volume.
 func scriptedIn(t *testing.T, v *Volume, fake *clock.Fake) *scripted {
 	t.Helper()
+	return scriptedOver(t, v, fake, nil)
+}
+
+// scriptedOver is scriptedIn with flow control, unless links is nil.
+func scriptedOver(t *testing.T, v *Volume, fake *clock.Fake, links pg.Links) *scripted {
+	t.Helper()
 	r := &roster{members: make([]metadata.Segment, 6), links: make([]*link, 6), quorum: &quorum.Config{
 		Epoch: 1, Segments: make([]block.SegmentID, 6),
 		Sets: []quorum.Set{{Members: []quorum.Member{0, 1, 2, 3, 4, 5}, Write: 4, Read: 3}},
@@ -57,7 +63,7 @@ func scriptedIn(t *testing.T, v *Volume, fake *clock.Fake) *scripted {
 	g.mu.stranded.all = &v.stranded
 	g.roster.Store(r)
 	g.mu.tags = make([]wire.Tag, 6)
-	g.mu.machine = pg.New(pg.Config{Epoch: 1, Quorum: r.quorum, Clean: true, Hold: v.cfg.Hold, Next: v.nextLSN})
+	g.mu.machine = pg.New(pg.Config{Epoch: 1, Quorum: r.quorum, Clean: true, Hold: v.cfg.Hold, Next: v.nextLSN, Links: links})
 	s := &scripted{group: g, t: t, clock: fake}
 	s.input(pg.Input{Kind: pg.Start})
 	for i := range quorum.Member(6) {
@@ -197,6 +203,44 @@ func TestB5AnEditIsHeldNoLongerThanAWrite(t *testing.T) {
 	}
 	if n := s.mu.rmw.Len(); n != 0 {
 		t.Errorf("%d edits and what waits for them are left", n)
+	}
+}
+
+// healthyLinks always have room and never stall.
+type healthyLinks struct{}
+
+func (healthyLinks) Room(quorum.Member) block.ByteCount { return block.MiB }
+func (healthyLinks) Stalled(quorum.Member) bool         { return false }
+
+// While an edit reads its block, the group may have no uncommitted record. The writes behind
+// the edit must not fail then for the time that they have spent behind a backlog.
+func TestL2WritesBehindAnEditSurviveABacklog(t *testing.T) {
+	fake := clock.NewFake(time.Unix(1000, 0))
+	s := scriptedOver(t, scriptedVolume(t, fake, testHold), fake, healthyLinks{})
+	var backlog []block.LSN
+	for i := range block.Index(2) {
+		s.write(i)
+		backlog = append(backlog, s.mu.machine.Tail())
+	}
+	s.put(7) // its read never ends, because the volume runs no jobs
+	behind := map[string]*outcome{"edit": s.put(7), "write": s.write(7)}
+	for _, lsn := range backlog {
+		s.pass(testHold - time.Second)
+		for i := range quorum.Member(6) {
+			s.input(pg.Input{Kind: pg.Acked, Member: i, Ack: &wire.Ack{Identity: wire.Identity{Epoch: 1}, SCL: lsn}})
+		}
+		s.pass(0)
+	}
+	for name, o := range behind {
+		if o.told {
+			t.Errorf("the %s has failed just after a commit: %v", name, o.err)
+		}
+	}
+	s.pass(testHold)
+	for name, o := range behind {
+		if !errors.Is(o.err, block.Unavailable) {
+			t.Errorf("the %s, a hold time after the last commit: %+v", name, o)
+		}
 	}
 }
 

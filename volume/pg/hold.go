@@ -69,9 +69,14 @@ func (m *Machine) Queued() bool {
 	return !m.cfg.Quorum.Writes(sent) && m.cfg.Quorum.Writes(sent|waiting)
 }
 
-// Committing reports whether the group is open and has uncommitted records, none of which
-// has exceeded the hold time.
+// Committing reports whether the group is open and makes progress: none of its uncommitted
+// records has exceeded the hold time or, if there are none, the last commit was within it.
 func (m *Machine) Committing() bool {
-	k := m.ring.firstAfter(m.committed)
-	return m.phase == Open && k < m.ring.len() && !m.ring.at(k).failed
+	if m.phase != Open {
+		return false
+	}
+	if k := m.ring.firstAfter(m.committed); k < m.ring.len() {
+		return !m.ring.at(k).failed
+	}
+	return m.clock.since(m.now, 0) < m.cfg.Hold
 }
