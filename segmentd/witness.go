@@ -11,12 +11,15 @@ import (
 // A daemon that the metadata service does not hear may live: only its way there may be broken. So
 // other daemons are asked whether they reach it.
 
+// reachedMax bounds the results in one heartbeat. The leader refuses more (metadata.MaxAsked).
+const reachedMax = 64
+
 // witness is what this daemon is asked, and what it has found.
 type witness struct {
 	mu struct {
 		sync.Mutex
-		looks   bool
-		reached []Reached
+		greeting []contact.Peer // under way
+		reached  []Reached
 	}
 }
 
@@ -34,39 +37,38 @@ func (w *witness) take() (found []Reached) {
 	return found
 }
 
-// begin reports whether nobody looks yet.
-func (w *witness) begin() bool {
+// begin reports whether a greeting of p may begin: none is under way, and its result fits
+// into the next heartbeat.
+func (w *witness) begin(p contact.Peer) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	begins := !w.mu.looks
-	w.mu.looks = true
-	return begins
-}
-
-func (w *witness) end(found []Reached) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.mu.looks, w.mu.reached = false, found
-}
-
-// askAround finds out which of these daemons answer, for the next heartbeat. Heartbeats do not wait
-// for it.
-func (r *reporter) askAround(peers []contact.Peer) {
-	if len(peers) == 0 || !r.witness.begin() {
-		return
+	if slices.Contains(w.mu.greeting, p) || len(w.mu.greeting)+len(w.mu.reached) >= reachedMax {
+		return false
 	}
-	r.s.spawn(func() {
-		found := make([]Reached, len(peers))
-		var asked sync.WaitGroup
-		for i, p := range peers {
-			asked.Go(func() {
-				link, err := r.s.dialPeer(p, wire.Identity{})
-				if found[i] = (Reached{p, err == nil}); err == nil {
-					link.Close()
-				}
-			})
+	w.mu.greeting = append(w.mu.greeting, p)
+	return true
+}
+
+func (w *witness) end(found Reached) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.greeting = slices.DeleteFunc(w.mu.greeting, func(p contact.Peer) bool { return p == found.Peer })
+	w.mu.reached = append(w.mu.reached, found)
+}
+
+// askAround greets these daemons in the background. Each result goes into the first heartbeat
+// after it: if a silent daemon delayed the others, they would count as unreachable, too (L6).
+func (r *reporter) askAround(peers []contact.Peer) {
+	for _, p := range peers {
+		if !r.witness.begin(p) {
+			continue
 		}
-		asked.Wait()
-		r.witness.end(slices.Clip(found))
-	})
+		r.s.spawn(func() {
+			link, err := r.s.dialPeer(p, wire.Identity{})
+			if err == nil {
+				link.Close()
+			}
+			r.witness.end(Reached{p, err == nil})
+		})
+	}
 }

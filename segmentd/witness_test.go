@@ -1,0 +1,59 @@
+package segmentd
+
+import (
+	"net"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/testutil"
+	"github.com/sextantdisk/sextant/internal/vfs/memfs"
+	"github.com/sextantdisk/sextant/segmentd/contact"
+)
+
+// A node counts as unreachable if no witness has reached it within 10 s of a failure. Two
+// greetings that time out take longer, so they must not delay the others.
+func TestL6SilentPeerDelaysNoOtherGreeting(t *testing.T) {
+	d := prepare(t, memfs.New(0))
+	d.clock.Advance(time.Minute) // greetings time out by this clock
+	d.start()
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	testutil.Must(t, err)
+	defer ln.Close()
+	silent := contact.Peer{Node: "n2", Address: ln.Addr().String()}
+	alive := contact.Peer{Node: d.id.Node, Disk: d.id.Disk, Address: d.Addr().String()}
+
+	r := &reporter{s: d.Server}
+	r.askAround([]contact.Peer{silent})
+	greeting, err := ln.Accept()
+	testutil.Must(t, err)
+	defer greeting.Close()
+	r.askAround([]contact.Peer{silent, alive})
+	var found []Reached
+	reported := func() bool { found = r.witness.take(); return len(found) > 0 }
+	eventually(t, "the living peer to be reported", reported)
+	if !slices.Equal(found, []Reached{{alive, true}}) {
+		t.Fatalf("reported %+v, want only the living peer", found)
+	}
+	greeting.Close()
+	eventually(t, "the silent peer to be reported", reported)
+	if !slices.Equal(found, []Reached{{silent, false}}) {
+		t.Errorf("reported %+v, want the silent peer once", found)
+	}
+}
+
+func TestL6ResultsFitIntoAHeartbeat(t *testing.T) {
+	var w witness
+	for i := range 2 * reachedMax {
+		if p := (contact.Peer{Address: strconv.Itoa(i)}); w.begin(p) {
+			w.end(Reached{Peer: p})
+		}
+	}
+	if n := len(w.take()); n != reachedMax {
+		t.Errorf("%d results are reported, want %d", n, reachedMax)
+	}
+	if !w.begin(contact.Peer{}) {
+		t.Error("no greeting begins after the heartbeat")
+	}
+}
