@@ -52,11 +52,15 @@ func partyOf(c metadata.Served) takeover.Party {
 }
 
 // yieldTo returns an error of kind Held unless who may displace the lease's clients,
-// which all have its name (L15). An asker's gateway below level 7 sends only the name.
+// which all have its name (L15). A silent client yields to any, as it does at its own gateway.
+// An asker's gateway below level 7 sends only the name.
 func (l *lease) yieldTo(who asker, v metadata.Volume, now time.Time) error {
 	name := machineOf(who.client)
 	for _, c := range who.served(v) {
 		for _, holder := range l.served {
+			if holder.Silent {
+				continue
+			}
 			if l.level < metadata.CertificateEntryLevel {
 				holder.Role = c.Role // it is only a guess
 			}

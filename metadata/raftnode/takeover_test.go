@@ -65,6 +65,18 @@ func TestL15TakeoverNeedsRightAndCertificate(t *testing.T) {
 	}
 }
 
+// A client that has lost its TLS gateway returns through a Unix socket, without a certificate.
+// The first gateway keeps the dead connection for minutes.
+func TestL15SilentHolderYields(t *testing.T) {
+	hand, _, c := leased(t)
+	create(t, c, "v", block.MiB)
+	holder, local := vm1("web1"), vm1("")
+	holder.Silent, local.Local = true, true
+	if _, err := displace(t, hand, c, openFor(t, c, "g", "vm1").Volume, holder, local); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestL15VolumeStaysAfterTwoDisplacements(t *testing.T) {
 	hand, _, c := leased(t)
 	create(t, c, "v", block.MiB)
