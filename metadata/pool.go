@@ -36,6 +36,9 @@ type pool struct {
 		// cutOff has the members whose last direct call got no answer. If another member names
 		// one of them as its leader, the next call goes through that member (L14).
 		cutOff map[string]bool
+		// badRelay has the members through which a call has failed. Each is passed over once,
+		// so that the others are tried, too.
+		badRelay map[string]bool
 	}
 }
 
@@ -61,6 +64,7 @@ func newPool(addrs []string, known *seen, creds credentials.TransportCredentials
 	}
 	p.seeds = len(p.mu.known)
 	p.mu.conns, p.mu.hung, p.mu.cutOff = make(map[route]*grpc.ClientConn), make(map[string]time.Time), make(map[string]bool)
+	p.mu.badRelay = make(map[string]bool)
 	return p
 }
 
@@ -142,6 +146,7 @@ func (p *pool) works(to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if to.via != "" {
+		delete(p.mu.badRelay, to.via)
 		return // calls are on it already, or have left it for the direct route
 	}
 	delete(p.mu.hung, to.addr)
@@ -156,14 +161,22 @@ func (p *pool) works(to route) {
 func (p *pool) unreachable(to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.unreachableLocked(to)
+}
+
+func (p *pool) unreachableLocked(to route) {
 	p.mu.cutOff[to.addr] = to.via == ""
+	if to.via != "" {
+		p.mu.badRelay[to.via] = true
+	}
 }
 
 // silent notes that a call got no answer, and has calls go elsewhere.
 func (p *pool) silent(to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.hung[to.addr], p.mu.cutOff[to.addr] = time.Now(), to.via == ""
+	p.mu.hung[to.addr] = time.Now()
+	p.unreachableLocked(to)
 	if p.routeLocked() == to {
 		p.nextLocked()
 	}
@@ -196,6 +209,9 @@ func (p *pool) fails(to route, leader string) {
 	case p.mu.closed || p.routeLocked() != to:
 	case leader == "" || leader == to.addr:
 		p.nextLocked()
+	case p.mu.cutOff[leader] && to.via == "" && p.mu.badRelay[to.addr]:
+		delete(p.mu.badRelay, to.addr)
+		p.nextLocked()
 	case p.mu.cutOff[leader] && to.via == "":
 		p.moveLocked(p.learnLocked(leader), to.addr)
 	case p.hungLocked(leader, forgotIn):
@@ -215,6 +231,7 @@ func (p *pool) learnLocked(addr string) int {
 		old := p.mu.known[p.seeds]
 		p.mu.known = slices.Delete(p.mu.known, p.seeds, p.seeds+1)
 		delete(p.mu.cutOff, old)
+		delete(p.mu.badRelay, old)
 		for to, conn := range p.mu.conns {
 			if to.addr == old || to.via == old {
 				delete(p.mu.conns, to)
