@@ -30,7 +30,7 @@ type Host struct {
 	// uplink limits what the host sends, in bytes per second; 0 is no limit.
 	uplink atomic.Int64
 	// serves holds the ports that other hosts have connected to. Network.mu guards it.
-	serves map[uint16]bool
+	serves [1 << 16]bool
 	// namespace is the open file of the namespace.
 	namespace *os.File
 	// tun is this process's end of the host's interface.
@@ -38,6 +38,9 @@ type Host struct {
 	// control is a socket in the namespace: its interfaces are set up with it.
 	control int
 }
+
+// Host was released as a comparable type, and must stay one.
+var _ map[Host]bool
 
 // Addr is the host's address on the network.
 func (h *Host) Addr() netip.Addr { return *h.addr.Load() }
@@ -86,7 +89,7 @@ func (h *Host) SetLink(up bool) error {
 
 // newHost makes a namespace and what is in it. Error kind: Unavailable.
 func newHost(name, zone string, addr netip.Prefix) (*Host, error) {
-	h := &Host{Name: name, Zone: zone, serves: map[uint16]bool{}, control: -1}
+	h := &Host{Name: name, Zone: zone, control: -1}
 	h.addr.Store(new(addr.Addr()))
 	err := onThread(unshare, func() error { return h.furnish(addr) })
 	if err != nil {
