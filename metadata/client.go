@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"net"
 	"sync"
 	"time"
 
@@ -42,6 +43,8 @@ type Options struct {
 	Waits func(reason string)
 	// Peers proves to the members who calls, and judges them; nil: without TLS.
 	Peers *trust.Peers
+	// Dialer, if not nil, opens the connections to members in place of TCP.
+	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 }
 
 // Client calls the metadata service; its calls are sorted by who makes them.
@@ -105,6 +108,7 @@ func Dial(addrs []string, opts Options) (*Client, error) {
 	}
 	known := &seen{}
 	l := &link{opts: opts, seen: known, pool: newPool(addrs, known, access.Credentials(opts.Peers, nil, nil))}
+	l.pool.dialer = opts.Dialer
 	return &Client{
 		link:         l,
 		GatewayCalls: GatewayCalls{link: l, renewals: &renewals{link: l}},

@@ -24,8 +24,10 @@ const knownMax = 16
 type pool struct {
 	seen  *seen
 	creds credentials.TransportCredentials
-	seeds int // the first so many of known are never forgotten
-	mu    struct {
+	// dialer opens direct connections; nil means TCP.
+	dialer func(context.Context, string) (net.Conn, error)
+	seeds  int // the first so many of known are never forgotten
+	mu     struct {
 		sync.Mutex
 		closed  bool
 		known   []string
@@ -113,17 +115,19 @@ func (p *pool) connLocked(to route) (*grpc.ClientConn, error) {
 	if conn := p.mu.conns[to]; conn != nil {
 		return conn, nil
 	}
-	var relayed []grpc.DialOption
+	var path []grpc.DialOption
 	if to.via != "" {
 		member, err := p.connLocked(route{addr: to.via})
 		if err != nil {
 			return nil, err
 		}
-		relayed = append(relayed, grpc.WithIdleTimeout(relayIdle), grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		path = append(path, grpc.WithIdleTimeout(relayIdle), grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return dialRelayed(ctx, member, to.addr)
 		}))
+	} else if p.dialer != nil {
+		path = append(path, grpc.WithContextDialer(p.dialer))
 	}
-	conn, err := grpc.NewClient("passthrough:///"+to.addr, append(relayed,
+	conn, err := grpc.NewClient("passthrough:///"+to.addr, append(path,
 		grpc.WithTransportCredentials(p.creds),
 		grpc.WithNoProxy(),
 		grpc.WithDisableServiceConfig(),

@@ -142,7 +142,7 @@ var (
 		mutant.OldKeyGoes:      {"volume", []string{"-test.run", "^TestE8OldData"}},
 		mutant.MomentUnasked:   {"metadata/state", []string{"-test.run", "^TestE8KeysOfTheBackup"}},
 
-		mutant.NoRelay: {"metadata", []string{"-test.run", "^TestL14"}},
+		mutant.NoRelay: {"metadata/raftnode", []string{"-test.run", "^TestL14"}},
 
 		mutant.CloseOnQueue:    {"volume", []string{"-test.run", "^TestL1Burst"}},
 		mutant.OneVolumeFirst:  {"internal/flow", nil},

@@ -1,9 +1,8 @@
-package metadata_test
+package raftnode
 
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"strings"
 	"testing"
@@ -17,42 +16,35 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/access"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
-	"github.com/sextantdisk/sextant/metadata/raftnode"
 )
 
 func TestL14MemberRelaysToItsLeader(t *testing.T) {
+	t.Parallel()
 	ca := trusttest.NewCA(t, "ours")
 	peers := func(role trust.Role, id string) *trust.Peers {
 		return ca.Peer(trust.Name{Role: role, ID: id}, trust.Require)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	start := func(id string, join ...string) string {
-		n, err := raftnode.Start(ctx, raftnode.Config{
-			ID: metadata.MemberID(id), Dir: t.TempDir(), Listen: "127.0.0.1:0", Bootstrap: join == nil, Join: join, Peers: peers(trust.Metadata, id),
-			Logger: slog.New(slog.DiscardHandler), Timing: raftnode.Timing{Election: 4 * time.Second},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { n.Close() })
-		if err := n.AwaitReady(ctx); err != nil {
-			t.Fatal(err)
-		}
-		return n.Addr()
-	}
-	leader := start("m1")
-	follower := start("m2", leader)
+	nodes, _ := grow(t, 2, func(c *Config) { c.Peers, c.Timing.Election = peers(trust.Metadata, string(c.ID)), 4*time.Second })
+	ctx, leader, follower := within(t), nodes[0].Addr(), nodes[1].Addr()
 	hole, err := net.Listen("tcp", "127.0.0.1:0") // connections are made, and nothing answers
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer hole.Close()
 	cutOff := func(role trust.Role) *metadata.Client {
-		c := dial(t, metadata.Options{Attempt: 500 * time.Millisecond, Peers: peers(role, "x")}, leader, follower)
-		if err := metadata.Divert(c, leader, hole.Addr().String()); err != nil {
+		c, err := metadata.Dial([]string{leader, follower}, metadata.Options{
+			Attempt: 2 * time.Second, Peers: peers(role, "x"),
+			Dialer: func(ctx context.Context, addr string) (net.Conn, error) {
+				if addr == leader {
+					addr = hole.Addr().String()
+				}
+				return new(net.Dialer).DialContext(ctx, "tcp", addr)
+			},
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
+		t.Cleanup(func() { c.Close() })
 		return c
 	}
 
