@@ -17,7 +17,8 @@ import (
 func dialRelayed(ctx context.Context, member grpc.ClientConnInterface, leader string) (net.Conn, error) {
 	// ctx bounds only the dial. The stream lives until the connection is closed.
 	streamCtx, cancel := context.WithCancel(context.Background())
-	defer context.AfterFunc(ctx, cancel)()
+	dialed := context.AfterFunc(ctx, cancel)
+	defer dialed()
 	stream, err := pb.NewRelayClient(member).Relay(streamCtx)
 	if err == nil {
 		err = stream.Send(&pb.RelayFrame{Leader: leader})

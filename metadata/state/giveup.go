@@ -137,7 +137,7 @@ func (g *group) checkVoters(chosen []uint8, named int, lost map[block.SegmentID]
 	if same {
 		need = g.volume.quorum.Of(len(chosen)).Write
 	}
-	why := ""
+	var why string
 	switch {
 	case len(chosen) != named:
 		why = "are not all its copies"

@@ -8,9 +8,9 @@ import (
 
 // Bounds of the pause between two renewals of a Vault token.
 const (
-	renewMin   = time.Second
-	renewMax   = time.Hour
-	renewRetry = time.Minute // after a failure, unless the token expires sooner
+	shortestPause = time.Second
+	longestPause  = time.Hour
+	renewRetry    = time.Minute // after a failure, unless the token expires sooner
 )
 
 // TokenRenewer keeps the Vault token from expiring. Its zero value is ready for use, by one
@@ -31,16 +31,16 @@ func (r *TokenRenewer) Renew(ctx context.Context, now time.Time) error {
 	}
 	r.token = token
 	ttl, err := renewToken(ctx)
-	pause := renewMax
+	pause := longestPause
 	switch {
 	case err != nil && now.Before(r.expires):
 		pause = min(renewRetry, r.expires.Sub(now)/2)
 	case err != nil:
 		pause = renewRetry
 	case ttl > 0:
-		pause, r.expires = min(renewMax, ttl/2), now.Add(ttl)
+		pause, r.expires = min(longestPause, ttl/2), now.Add(ttl)
 	}
-	r.due = now.Add(max(pause, renewMin))
+	r.due = now.Add(max(pause, shortestPause))
 	return err
 }
 
