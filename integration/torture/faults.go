@@ -73,7 +73,7 @@ func (b *breaker) run(ctx context.Context, c Chapter) error {
 		if err = errors.Join(err, pause(ctx, time.Until(start.Add(s.at)))); err != nil {
 			break
 		}
-		b.say("%6.2fs %s: %v %v", time.Since(start).Seconds(), map[bool]string{true: "begin", false: "end"}[s.begin], s.event.Kind, s.event.Of)
+		b.say("%6.2fs %s: %s", time.Since(start).Seconds(), map[bool]string{true: "begin", false: "end"}[s.begin], s.event.what())
 		if s.begin {
 			err = b.begin(ctx, s.event)
 		} else {
@@ -116,6 +116,12 @@ func (b *breaker) begin(ctx context.Context, e Event) (err error) {
 			d.Kill()
 			err = errors.Join(err, empty(w.Cluster.DataDir(d)), w.Cluster.NewDisk(i))
 		}
+	case newAddress:
+		for _, d := range e.daemons() {
+			err = errors.Join(err, w.Net.Renumber(w.hosts[d]))
+			w.process(d).Move(w.hosts[d].Addr().String())
+			w.process(d).Kill()
+		}
 	case fullDisk:
 		err = w.fill()
 	case linkDown:
@@ -151,7 +157,7 @@ func ifRunning(d *cluster.Daemon, signal func() error) error {
 func (b *breaker) end(ctx context.Context, e Event) (err error) {
 	w := b.world
 	switch e.Kind {
-	case killSegment, killGateway, killMetadata:
+	case killSegment, killGateway, killMetadata, newAddress:
 		for _, d := range e.daemons() {
 			b.start(ctx, d)
 		}
@@ -258,8 +264,13 @@ func (b *breaker) rules(e Event) (all []imposed) {
 			all = append(all, imposed{netns.Of(host("segment", i)), narrow})
 		case holdSegment:
 			all = append(all, imposed{netns.Of(host("segment", i)), netns.Rule{Hold: true}})
+		case blockPort:
+			all = append(all, imposed{netns.To(host("segment", i)), netns.Rule{Firewall: true}})
 		default:
 		}
+	}
+	if e.Kind == dropPath {
+		all = append(all, imposed{netns.OneWay(b.world.hosts[e.path[0]], b.world.hosts[e.path[1]]), netns.Rule{Cut: true}})
 	}
 	if e.Kind == deafGateway {
 		all = append(all, imposed{netns.OneWay(host("nbd", e.Of[1]), host("segment", e.Of[0])), netns.Rule{Cut: true}})

@@ -45,6 +45,9 @@ const (
 	narrowSegment kind = "narrow link of segment"
 	holdSegment   kind = "packets are held back at segment"
 	sever         kind = "connections are cut in mid-frame around zone"
+	dropPath      kind = "packets are silently dropped"
+	blockPort     kind = "firewall in front of segment"
+	newAddress    kind = "kill -9 without closing connections, and a new address, of segment"
 	blackout      kind = "kill -9 of everything"
 )
 
@@ -52,6 +55,7 @@ const (
 var ordinary = []kind{
 	killSegment, pauseSegment, fullDisk, killGateway, pauseGateway, move, killMetadata, pauseMetadata,
 	cutZone, cutInto, linkDown, deafGateway, slowZone, lossyZone, narrowSegment, holdSegment, sever,
+	dropPath, blockPort, newAddress,
 }
 
 // Event is one fault.
@@ -63,11 +67,31 @@ type Event struct {
 	// Of are the numbers of what it hits: daemons of the kind's role, a zone,
 	// or, for deafGateway, a segment and a gateway.
 	Of []int
+	// path is the sender and the receiver of a dropPath.
+	path [2]daemon
 }
 
 // String prints one line of a plan.
 func (e Event) String() string {
-	return fmt.Sprintf("%6.2fs +%5.2fs  %s %v", e.At.Seconds(), e.For.Seconds(), e.Kind, e.Of)
+	return fmt.Sprintf("%6.2fs +%5.2fs  %s", e.At.Seconds(), e.For.Seconds(), e.what())
+}
+
+// what describes the fault without its times.
+func (e Event) what() string {
+	if e.Kind == dropPath {
+		return fmt.Sprintf("%s from %v to %v", e.Kind, e.path[0], e.path[1])
+	}
+	return fmt.Sprintf("%s %v", e.Kind, e.Of)
+}
+
+// ends returns the daemons of a role at the ends of a dropPath.
+func (e Event) ends(role string) (s set) {
+	for _, d := range e.path {
+		if d.role == role {
+			s |= 1 << d.i
+		}
+	}
+	return s
 }
 
 // Chapter is a time of faults, after which all is mended and judged.
@@ -199,10 +223,29 @@ func (p *planner) draw(rng *rand.Rand, k kind, at time.Duration) Event {
 		e.Of = []int{fullDiskOf}
 	case deafGateway:
 		e.Of = []int{rng.IntN(segments), p.front}
+	case dropPath:
+		e.path = drawPath(rng, p.front)
 	default:
 		e.Of = []int{rng.IntN(segments)}
 	}
 	return e
+}
+
+// drawPath picks two daemons that talk to each other, and a direction.
+func drawPath(rng *rand.Rand, front int) [2]daemon {
+	s, m := rng.Perm(segments), rng.Perm(metadatas)
+	paths := [][2]daemon{
+		{gateway(front), segment(s[0])},
+		{gateway(front), member(m[0])},
+		{segment(s[0]), segment(s[1])},
+		{segment(s[0]), member(m[0])},
+		{member(m[0]), member(m[1])},
+	}
+	path := paths[rng.IntN(len(paths))]
+	if rng.IntN(2) == 0 {
+		slices.Reverse(path[:])
+	}
+	return path
 }
 
 // outage is more than anybody promises to live with.
@@ -323,8 +366,10 @@ func inZones(n int, numbers []int) (s set) {
 // hits are the segments that the event takes away, as far as a quorum goes.
 func (e Event) hits() set {
 	switch e.Kind {
-	case killSegment, pauseSegment, loseDisk, fullDisk, linkDown, holdSegment:
+	case killSegment, pauseSegment, loseDisk, fullDisk, linkDown, holdSegment, blockPort, newAddress:
 		return of(e.Of)
+	case dropPath:
+		return e.ends("segment")
 	case deafGateway:
 		return of(e.Of[:1])
 	case cutZone, cutInto:
@@ -340,6 +385,9 @@ func (e Event) members() set {
 	switch e.Kind {
 	case killMetadata, pauseMetadata:
 		return of(e.Of)
+	case dropPath:
+		ends := e.ends("metadata")
+		return ends & -ends // of two members that lose each other, one stays in the majority
 	case cutZone, cutInto:
 		return inZones(metadatas, e.Of)
 	case blackout:
@@ -365,11 +413,18 @@ type daemon struct {
 	i    int
 }
 
+func segment(i int) daemon { return daemon{"segment", i} }
+func gateway(i int) daemon { return daemon{"nbd", i} }
+func member(i int) daemon  { return daemon{"metadata", i} }
+
+// String returns the name of the daemon's log.
+func (d daemon) String() string { return fmt.Sprintf("%s-%d", d.role, d.i) }
+
 // daemons are the processes whose running it changes.
 func (e Event) daemons() (all []daemon) {
 	var role string
 	switch e.Kind {
-	case killSegment, pauseSegment, loseDisk, fullDisk, linkDown:
+	case killSegment, pauseSegment, loseDisk, fullDisk, linkDown, newAddress:
 		role = "segment"
 	case killGateway, pauseGateway:
 		role = "nbd"

@@ -53,23 +53,29 @@ type World struct {
 
 // NewWorld makes a cluster on a network, from what a configuration says of clusters. Error kinds: Unavailable.
 func NewWorld(cfg Config) (*World, error) {
-	w := &World{hosts: map[daemon]*netns.Host{}, dir: cfg.Dir, small: cfg.Small, starting: map[daemon]*sync.Mutex{}}
-	var err error
-	if w.Net, err = netns.New(cfg.Seed); err != nil {
-		return nil, err
-	}
 	nodes := segments
 	if cfg.Spares {
 		nodes += zones
 	}
-	w.Cluster, err = cluster.New(cluster.Options{
-		Binary: cfg.Binary, Dir: cfg.Dir, Segments: nodes, Zones: zones, Metadata: metadatas, Gateways: gateways,
-		Machine: w.machine, Machines: true, Certs: cfg.TLS, Encrypted: cfg.Encrypted,
+	return newWorld(cfg, cluster.Options{
+		Segments: nodes,
 		Extra: map[string][]string{
 			"segment": {"--log-file-size", logFile.String(), "--capacity", capacity.String()},
 			"nbd":     {"--force", "--hold", hold.String()},
 		},
 	})
+}
+
+// newWorld completes o, which has the number of segment daemons and all extra flags.
+func newWorld(cfg Config, o cluster.Options) (*World, error) {
+	w := &World{hosts: map[daemon]*netns.Host{}, dir: cfg.Dir, small: cfg.Small, starting: map[daemon]*sync.Mutex{}}
+	var err error
+	if w.Net, err = netns.New(cfg.Seed); err != nil {
+		return nil, err
+	}
+	o.Binary, o.Dir, o.Certs, o.Encrypted = cfg.Binary, cfg.Dir, cfg.TLS, cfg.Encrypted
+	o.Zones, o.Metadata, o.Gateways, o.Machine, o.Machines = zones, metadatas, gateways, w.machine, true
+	w.Cluster, err = cluster.New(o)
 	if err == nil && cfg.TLS {
 		err = w.Cluster.SetTLS("require")
 	}
@@ -85,7 +91,11 @@ func NewWorld(cfg Config) (*World, error) {
 
 // machine makes the host of a daemon.
 func (w *World) machine(role string, i int) cluster.Machine {
-	h, err := w.Net.Host(fmt.Sprintf("%s-%d", role, i), fmt.Sprintf("zone-%d", i%zones))
+	zone := zoneName(i % zones)
+	if role == "admin" {
+		zone = "outside" // the operator keeps working when a zone is cut off
+	}
+	h, err := w.Net.Host(daemon{role, i}.String(), zone)
 	if err != nil {
 		w.fail(err)
 		return cluster.Machine{}
@@ -118,11 +128,15 @@ func (w *World) Start(ctx context.Context) error {
 }
 
 func (w *World) create(ctx context.Context, volume string) error {
+	return w.createSized(ctx, volume, groups*pgSize, pgSize)
+}
+
+func (w *World) createSized(ctx context.Context, volume string, size, group block.ByteCount) error {
 	encrypt, err := w.Cluster.Encrypt(ctx)
 	if err != nil {
 		return err
 	}
-	_, err = w.Cluster.Sextant(ctx, append([]string{"volume", "create", volume, "--size", (groups * pgSize).String(), "--pg-size", pgSize.String()}, encrypt...)...)
+	_, err = w.Cluster.Sextant(ctx, append([]string{"volume", "create", volume, "--size", size.String(), "--pg-size", group.String()}, encrypt...)...)
 	return err
 }
 
@@ -146,8 +160,11 @@ func (w *World) process(d daemon) *cluster.Daemon {
 
 // report is what `sextant status` tells, as far as it is used.
 type report struct {
-	Leader string
-	Nodes  []struct {
+	Healthy bool
+	// Reserve is what status claims may fail; nil if it makes no claim.
+	Reserve *reserve
+	Leader  string
+	Nodes   []struct {
 		ID string
 		Up bool
 	}
@@ -158,7 +175,15 @@ type report struct {
 	Problems []problem
 }
 
-type problem struct{ Subject, What, Do string }
+type reserve struct {
+	Disks int
+	Zone  bool
+}
+
+type problem struct {
+	Subject, What, Do string
+	Commands          []string
+}
 
 func (w *World) status(ctx context.Context) (r report, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -1,0 +1,92 @@
+package torture
+
+import (
+	"fmt"
+	"time"
+)
+
+// limits are the times that the oracles allow.
+type limits struct {
+	// grace is how long clients may stall after a fault.
+	grace time.Duration
+	// stall is how long a write and a read may take after that.
+	stall time.Duration
+	// steady is for how long each client must be seen working without a stall.
+	steady time.Duration
+	// report is how long status may take to notice a fault.
+	report time.Duration
+	// burstFactor is how many times longer a burst may take than its uplink needs.
+	burstFactor int
+	// downAfter is the value of the cluster's setting down-after.
+	downAfter string
+}
+
+// promised are the limits on a machine that runs nothing else. busy are those on a machine
+// whose processors are shared: the faults that the oracles look for last for minutes.
+var (
+	promised = limits{grace: 30 * time.Second, stall: 5 * time.Second, steady: 15 * time.Second, report: 10 * time.Second, burstFactor: 2, downAfter: "default"}
+	busy     = limits{grace: 45 * time.Second, stall: 20 * time.Second, steady: 5 * time.Second, report: 20 * time.Second, burstFactor: 8, downAfter: "10s"}
+)
+
+// A round is one write and one read of a client. end is zero while it is in flight.
+type round struct {
+	begin, end time.Time
+	err        error
+}
+
+// A demand is what an oracle asks of one client.
+type demand struct {
+	// since is when the demand begins. Stalls that end before graceEnd are allowed.
+	since, graceEnd time.Time
+	// frozen is when the faults were in place. Earlier rounds prove nothing.
+	frozen time.Time
+	// recovering allows errors until the first success: the client had no quorum before.
+	recovering bool
+}
+
+// judge checks a client's rounds against the demand. met reports that it has been working
+// steadily for long enough; an error is a violation.
+func (d demand) judge(rounds []round, l limits, now time.Time) (met bool, err error) {
+	var waiting, steady time.Time // zero: not waiting, not yet served
+	recovering := d.recovering
+	for _, r := range rounds {
+		end := r.end
+		if end.IsZero() {
+			end = now
+		}
+		if end.Before(d.since) {
+			continue
+		}
+		if waiting.IsZero() {
+			waiting = later(r.begin, d.since)
+		}
+		if r.err != nil && !recovering {
+			return false, fmt.Errorf("failed %v into the phase: %w", end.Sub(d.since).Round(time.Second), r.err)
+		}
+		if stall := end.Sub(waiting); stall > l.stall {
+			if end.After(d.graceEnd) {
+				return false, fmt.Errorf("completed no write and read for %v, until %v into the phase", stall.Round(time.Second), end.Sub(d.since).Round(time.Second))
+			}
+			steady, met = time.Time{}, false
+		}
+		if r.err != nil || r.end.IsZero() {
+			continue
+		}
+		waiting = time.Time{}
+		if r.begin.Before(d.frozen) {
+			continue
+		}
+		if steady.IsZero() {
+			steady = end
+		}
+		recovering, met = false, end.Sub(steady) >= l.steady
+	}
+	return met, nil
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
