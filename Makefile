@@ -235,11 +235,12 @@ $(VERSITYGW):
 	mv "$$work/versitygw" $@
 
 .PHONY: torture
-torture: deps ## MINUTES (30) of a cluster of processes under random faults, its clients' history checked; SEED repeats a plan; an odd one has certificates, every other two encrypted volumes, every other four spare nodes
-	$(SYSTEM) -count=1 -v -timeout 0 ./integration/torture -run '^TestTorture$$' -torture.time=$(or $(MINUTES),30)m -torture.seed=$(or $(SEED),0)
+torture: HALF = $$(($(or $(MINUTES),30) * 30))s
+torture: deps ## MINUTES (30) of clusters of processes: half under random faults, half in frozen phases judged by the oracles; SEED repeats a plan; an odd one has certificates, every other two encrypted volumes, every other four spare nodes
+	$(SYSTEM) -count=1 -v -timeout 0 ./integration/torture -run '^Test(FrozenPhases|Torture)$$' -torture.time=$(HALF) -frozen.time=$(HALF) -torture.seed=$(or $(SEED),0)
 
 .PHONY: test-torture
-test-torture: deps ## a minute of that; a zone away and one node more; file systems whose gateway dies
+test-torture: deps ## a minute of random faults; five frozen scenarios; a zone away and one node more; file systems whose gateway dies
 	$(SYSTEM) -count=1 -timeout $(TEST_TIMEOUT) ./integration/torture -torture.time=1m
 
 # Worlds of the simulator. A failure prints the command that repeats it with
@@ -308,6 +309,10 @@ repair-show: ## one of nine nodes dies for good, while clients write and while n
 .PHONY: silence-show
 silence-show: ## five of nine machines are silent FOR (15m): nothing is copied, and status says why
 	$(SOAK) ./integration -run TestH6FiveOfNineSilent -count=1 -v -timeout 60m -silent.for=$(or $(FOR),15m) | grep -v '^=== '
+
+.PHONY: availability-show
+availability-show: ## as root on a quiet machine: a burst of SIZE (1024) MiB at 400 Mbit/s; time to resume after outages and address changes; time until status reports silent copies
+	$(SOAK) ./integration/torture -run '^TestAvailabilityShow$$' -count=1 -v -timeout 30m -show.size=$(or $(SIZE),1024) | grep -v '^=== '
 
 .PHONY: upgrade-show
 upgrade-show: deps ## every daemon restarted in turn while fio writes and verifies SIZE (512) MiB; then the same as an upgrade from each release, or FROM a commit
