@@ -35,7 +35,7 @@ func outputs() map[string][]output {
 		"pg reduce": zone, "pg restore": zone, "pg trust": {{when: "for one group, without --segment", value: []standJSON{}}},
 		"member list": only([]memberJSON{}), "member remove": nil,
 		"status": only(statusJSON{}), "events": only([]eventJSON{}),
-		"cluster show": only(clusterJSON{}), "cluster set": only([]settingJSON{}), "cluster upgrade": only(levelJSON{}),
+		"cluster show": only(clusterJSON{}), "cluster set": only([]settingJSON{}), "cluster upgrade": only(levelJSON{}), "cluster remove-gateway": nil,
 		"cluster rebalance": only(balanceJSON{}), "cluster pause": nil,
 		"backup list": only([]savedJSON{}), "backup verify": only([]faultJSON{}), "backup export": only(exportJSON{}),
 		"backup check": only(checkedJSON{}), "backup flush": only(flushJSON{}), "backup restore-cluster": only([]restoredJSON{}),
