@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -34,7 +35,9 @@ func grow(t testing.TB, count int, change func(*Config)) ([]*Node, []Config) {
 		}
 		nodes, configs = append(nodes, start(t, cfg)), append(configs, cfg)
 		ready(t, nodes[i])
-		eventually(t, fmt.Sprintf("%d members vote", i+1), func() bool { return nodes[0].voters() == i+1 })
+		eventually(t, fmt.Sprintf("%d members vote", i+1), func() bool {
+			return !slices.ContainsFunc(nodes, func(n *Node) bool { return n.voters() != i+1 })
+		})
 	}
 	for i := range configs {
 		configs[i].Bootstrap, configs[i].Join = false, nil
