@@ -76,13 +76,8 @@ func (k *knowledge) survey(vs *metadata.VolumeStatus, marks *state.Marks, unusab
 		rest := v.Quorum.Of(bits.OnesCount32(g.Sets[0]))
 		out, left := g.Marked&^g.Sets[0], bits.OnesCount32(g.Sets[0]&^g.Marked)
 		r.Restore = r.Restore && out == 0 && left >= rest.Read && accepts(s, v.ID, g.PG)
-		if out != 0 {
-			pg, _, _ := s.Group(v.ID, g.PG) // no error: it is there
-			for at, seg := range pg.Segments {
-				if out>>at&1 == 1 {
-					leftOut[seg.Node] = true
-				}
-			}
+		for ; out != 0; out &= out - 1 {
+			leftOut[s.Of(v.ID).NodeOf(g, bits.TrailingZeros32(out))] = true
 		}
 	})
 	r.LeftOut = slices.Sorted(maps.Keys(leftOut))

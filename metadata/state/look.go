@@ -88,6 +88,11 @@ func (v *Volume) EachOn(see func(on block.NodeID, copies int)) {
 	}
 }
 
+// NodeOf returns the node of the copy at a position of a group that Look has shown.
+func (v *Volume) NodeOf(g *Seen, position int) block.NodeID {
+	return v.nodes.byNumber[v.group(g.PG).segments[position].node].id
+}
+
 // Look shows up to most groups, by index, from one on, until see has seen enough. It tells where the next ones begin, if
 // there are more. Who wants to keep what is seen has to copy it. A volume that was deleted for good shows none.
 func (v *Volume) Look(m *Marks, from block.PGIndex, most int, see func(*Seen) bool) (next block.PGIndex, more bool) {
