@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
+	"github.com/sextantdisk/sextant/wire"
 )
 
 // R20: daemons that do not answer hold up no question to others.
@@ -34,4 +35,18 @@ func TestR20HungPeersHoldUpNobody(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// TestL13GossipIsNoWriter checks that comparing with a peer does not report the last gateway as alive.
+// Gossip never ends, so the volume of a dead gateway would never be repaired.
+func TestL13GossipIsNoWriter(t *testing.T) {
+	d := daemonOn(t, memfs.New(0))
+	d.opened()
+	all := d.Server.segments.all()
+	activeWriters(all) // as a heartbeat does
+	g := &gossiper{s: d.Server, known: map[block.SegmentID]*acquainted{mine: {}}}
+	g.look(question{h: all[0]}, &wire.Stand{Here: true, Epoch: 1, SCL: all[0].log.SCL()})
+	if writers := activeWriters(all); len(writers) > 0 {
+		t.Errorf("only a peer was heard, and the heartbeat reports the writers %v", writers)
+	}
 }

@@ -81,7 +81,6 @@ func (h *hosted) ref() SegmentRef {
 // settled does what the writer's progress allows, after its records are
 // durable: it moves the floor (R13) and ends the state of damage.
 func (h *hosted) settled(epoch block.VolumeEpoch, p wire.Progress) error {
-	h.writer.Store(uint32(epoch))
 	scl := h.log.SCL()
 	if f := segment.FloorFor(epoch, p.Floor, scl); f != 0 {
 		if err := h.log.SetFloor(f); err != nil {

@@ -132,6 +132,7 @@ func (r *round) answer(a *pendingAck) {
 	if a.host == nil {
 		return
 	}
+	a.host.writer.Store(uint32(a.epoch)) // not in settled, which gossip calls too (L13)
 	if err := a.host.settled(a.epoch, a.progress); err != nil {
 		r.c.log.Error("settling failed", "segment", a.host.log.ID(), "floor", a.progress.Floor, "err", err)
 	}
