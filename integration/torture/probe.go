@@ -71,7 +71,8 @@ func withConn(ctx context.Context, uri string, f func(*stamp.Conn) error) error 
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, conn.Abandon)()
+	stop := context.AfterFunc(ctx, conn.Abandon)
+	defer stop()
 	defer conn.Close()
 	return f(conn)
 }
