@@ -48,7 +48,7 @@ func beside(nodes []metadata.Node, q metadata.Quorum) string {
 		}
 	}
 	for _, z := range zones {
-		if z.others > 0 && z.others < q.InZone() && z.used/block.ByteCount(z.upTo) < z.capacity/100/10*9 { // it evens them out within a tenth
+		if z.others > 0 && z.others < q.InZone() && z.others+z.full >= q.InZone() && z.used/block.ByteCount(z.upTo) < z.capacity/100/10*9 { // it evens them out within a tenth
 			return "have copies move to the disks that have room: sextant cluster rebalance; or "
 		}
 	}

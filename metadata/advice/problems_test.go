@@ -358,6 +358,11 @@ func TestProblemsAdvice(t *testing.T) {
 	} else if st.Nodes[0].Used = 0; !strings.Contains(advice(st), rebalance) {
 		t.Errorf("one disk has room, and copies are not to move there: %s", advice(st))
 	}
+	st.Nodes = healthyNodes()
+	st.Nodes[0].Up, st.Nodes[4].Up, st.Nodes[5].Up = false, false, false
+	if got := advice(st); strings.Contains(got, "rebalance") {
+		t.Errorf("a zone and a node are down, no disk is full, and copies are to move: %s", got)
+	}
 }
 
 // TestChangesWaitForTheUpgrade: below state.RepairLevel no segment daemon opens a volume to carry its changes on. So nobody
