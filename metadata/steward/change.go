@@ -1,6 +1,7 @@
 package steward
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -33,6 +34,8 @@ func (r *round) judgeChanges() {
 					r.cancel(v, pg)
 					continue
 				}
+			} else {
+				r.noteBlocking(v, pg)
 			}
 			if pg.Restoring() {
 				r.returns(pg)
@@ -44,6 +47,24 @@ func (r *round) judgeChanges() {
 				leaving, _ := pg.Leaving()
 				r.works(pg, leaving.Node, joining.Node)
 			}
+		}
+	}
+}
+
+// noteBlocking says how to cancel an operator's change that waits for a lost node. Until then the group
+// begins no other change, so none of its lost copies is rebuilt.
+func (r *round) noteBlocking(v *Volume, pg *metadata.PGConfig) {
+	if !r.losesTarget(pg, setOf(pg.Sets[1])&^setOf(pg.Sets[0])) {
+		return
+	}
+	cancel := fmt.Sprintf("sextant pg replace %s %d --cancel", v.Name, pg.Index)
+	if pg.Restoring() {
+		cancel = "sextant pg restore " + v.Name + " --all --cancel"
+	}
+	why := "a change of volume " + v.Name + " waits for a lost node, and blocks the rebuild; cancel it: " + cancel
+	for _, s := range pg.Segments {
+		if n := r.byID[s.Node]; n != nil && r.lost(n) {
+			r.waits[n.ID], r.stuck[n.ID] = why, why
 		}
 	}
 }

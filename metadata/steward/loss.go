@@ -76,7 +76,7 @@ func (r *round) spares(n *metadata.Node, m *memory) (why string, left time.Durat
 	case r.rules.RepairPaused:
 		return repairPaused, 0
 	case !n.Up && m.reached > r.now-r.w.fresh():
-		return "others reach it: it lives, and only its way to the metadata service is broken", 0
+		return "others reach it, or did moments ago, so it may have lost only its route to the metadata service", 0
 	}
 	if left = r.rules.RepairAfter - min(m.lasting(r.now, r.w.times().Falls), r.now-m.kept); left > 0 {
 		return "", left

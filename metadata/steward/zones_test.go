@@ -2,6 +2,7 @@ package steward_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -266,5 +267,22 @@ func TestH28ZoneIsGoneForGood(t *testing.T) {
 		if c.on("c1")+c.on("c2") != 0 || c.on("d1") != 10 || c.on("d2") != 10 || c.reduced() != 0 {
 			t.Errorf("zone c has %d copies, d1 %d, d2 %d; %d groups go on without a zone", c.on("c1")+c.on("c2"), c.on("d1"), c.on("d2"), c.reduced())
 		}
+	}
+}
+
+// TestL9RestoreOntoALostNodeIsReported checks that an operator learns how to end a restore that cannot finish.
+func TestL9RestoreOntoALostNodeIsReported(t *testing.T) {
+	c := withoutZoneC(t, 1)
+	c.ok(&pb.Command{Body: &pb.Command_BeginReduce{BeginReduce: &pb.BeginReduce{Group: about(c.group(0)), Zone: "c"}}})
+	c.finish()
+	c.ok(&pb.Command{Body: &pb.Command_BeginRestore{BeginRestore: &pb.BeginRestore{Group: about(c.group(0))}}})
+	c.ok(givenUp(false, zoneC))
+	c.lose()
+	p := c.round()
+	advised := func(f metadata.Repair) bool {
+		return f.Node == "c1" && strings.HasSuffix(f.Why, "sextant pg restore v --all --cancel")
+	}
+	if len(p.Cancel) > 0 || !slices.ContainsFunc(p.Findings, advised) {
+		t.Errorf("the restore waits for lost nodes, and %+v", p)
 	}
 }
