@@ -36,7 +36,8 @@ type gatewayReports struct {
 
 type gatewayReport struct {
 	metadata.GatewayReport
-	at time.Time
+	at      time.Time
+	removed bool // an operator said this goodbye, so the gateway may still be alive
 }
 
 // reset begins a new term of leading.
@@ -47,18 +48,19 @@ func (g *gatewayReports) reset() {
 }
 
 // record keeps a report, and reports whether it changes the list. Error kind: NoSpace.
-func (g *gatewayReports) record(r metadata.GatewayReport) (changed bool, err error) {
+func (g *gatewayReports) record(r gatewayReport) (changed bool, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before, known := g.mu.last[r.Gateway]
 	switch {
-	case before.Goodbye:
+	case before.Goodbye && !before.removed:
 		return r.Goodbye, nil // a report that the goodbye has overtaken
 	case !known && !r.Goodbye && len(g.mu.last) >= metadata.MaxGateways:
 		return false, block.Errorf(block.NoSpace, "%d gateways are listed already; to remove one that is down, run: sextant cluster remove-gateway ID", metadata.MaxGateways)
 	}
-	g.mu.last[r.Gateway] = gatewayReport{r, g.clock.Now()}
-	return !known || r.Goodbye, nil
+	r.at = g.clock.Now()
+	g.mu.last[r.Gateway] = r
+	return !known || r.Goodbye || before.Goodbye, nil
 }
 
 // list merges the committed list with the reports, sorted by id. It leaves out gateways that
@@ -144,7 +146,7 @@ func (s *gatewayServer) ReportGateway(ctx context.Context, req *pb.ReportGateway
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReportGatewayReply{}, s.record(ctx, r)
+	return &pb.ReportGatewayReply{}, s.record(ctx, gatewayReport{GatewayReport: r})
 }
 
 // RemoveGateway says goodbye for a gateway that is down.
@@ -159,10 +161,10 @@ func (s *gatewayServer) RemoveGateway(ctx context.Context, req *pb.RemoveGateway
 	case !all[i].Down:
 		return nil, block.Errorf(block.Held, "gateway %s is not down; it leaves the list by itself when you stop it", id)
 	}
-	return &pb.RemoveGatewayReply{}, s.record(ctx, metadata.GatewayReport{Gateway: id, Goodbye: true})
+	return &pb.RemoveGatewayReply{}, s.record(ctx, gatewayReport{GatewayReport: metadata.GatewayReport{Gateway: id, Goodbye: true}, removed: true})
 }
 
-func (s *gatewayServer) record(ctx context.Context, r metadata.GatewayReport) error {
+func (s *gatewayServer) record(ctx context.Context, r gatewayReport) error {
 	changed, err := s.node.soft.gateways.record(r)
 	if !changed {
 		return err

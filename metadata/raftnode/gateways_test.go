@@ -80,6 +80,8 @@ func TestL7SilentGatewayIsAWarning(t *testing.T) {
 		t.Errorf("removing it again: %v", err)
 	}
 	g.want("one-a:down")
+	g.report(metadata.GatewayReport{Gateway: "two-b", Address: two.Address}) // it was only paused
+	g.want("one-a:down two-b:up")
 	g.clock.Advance(metadata.GatewayForgottenAfter)
 	g.want("")
 }
