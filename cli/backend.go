@@ -143,6 +143,11 @@ func (b *backend) explain(who nbd.Caller, client metadata.Caller, v metadata.Vol
 	if !b.doubts.May() {
 		return
 	}
+	if client.LacksCertificate(v.Access) { // allowing the bare name would let anybody claim it
+		b.log.Warn("client refused: the volume's list requires a certificate for this name, and the client showed none",
+			"client", who.Address, "name", client.String(), "volume", v.Name)
+		return
+	}
 	name := cmp.Or(client.Entry(), "NAME")
 	b.log.Warn("client refused: it is not on the volume's list", "client", who.Address, "name", client.String(), "volume", v.Name,
 		"to_let_it_in", "sextant volume allow "+v.Name+" "+name)

@@ -73,6 +73,11 @@ func (c Caller) Entry() string {
 	return append(c.entries(), "")[0]
 }
 
+// LacksCertificate reports whether the client only claims a name that the list has as client/NAME.
+func (c Caller) LacksCertificate(a *Access) bool {
+	return c.Certificate == "" && a.Listed() && a.named(clientPrefix+c.Name) != NoRight
+}
+
 // clientPrefix starts a list entry that requires a client certificate of the cluster's CA.
 const clientPrefix = string(trust.Client) + "/"
 

@@ -84,6 +84,8 @@ func (s *soft) cutBy(v metadata.Volume, list *metadata.Access) (all []string) {
 		case metadata.Decide(c.Caller, list) >= c.Right, silent >= s.leaseFor && c.Name == "":
 		case c.Local:
 			all = append(all, c.String())
+		case c.LacksCertificate(list):
+			all = append(all, c.String()+" at "+c.Address+" (connected without a certificate)")
 		default:
 			all = append(all, cmp.Or(c.String(), "one without a name")+" at "+c.Address)
 		}

@@ -85,6 +85,7 @@ func TestC9ListSparesWhoIsThere(t *testing.T) {
 	}
 	refused(try(web1), "web2 at 192.0.2.2:7, local")
 	refused(try(metadata.Allowed{Client: "web1", ReadOnly: true}, web2, local), "web1 at 192.0.2.1:7")
+	refused(try(web1, metadata.Allowed{Client: "client/web2"}, local), "web2 at 192.0.2.2:7 (connected without a certificate)")
 	if err := try(web1, web2, local); err != nil {
 		t.Errorf("all that are there are on the list: %v", err)
 	}
