@@ -74,6 +74,20 @@ func newTruster(ctx context.Context, c *cli.Context, m *metadata.Client, volume 
 	return &truster{m: m, cluster: info, volume: v, lost: listOf(c, "lost"), force: c.Bool("force")}, err
 }
 
+// warnOfUnknownNodes points out names in --lost that are no nodes. A typo would otherwise look like success.
+func warnOfUnknownNodes(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+	nodes, err := m.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range listOf(c, "lost") {
+		if !slices.ContainsFunc(nodes, func(n metadata.Node) bool { return string(n.ID) == name }) {
+			fmt.Fprintf(c.App.ErrWriter, "warning: --lost names %s, but there is no such node; see 'sextant node list'\n", name)
+		}
+	}
+	return nil
+}
+
 // stands asks every copy of a group, whether it votes or not (L12).
 func (t *truster) stands(ctx context.Context, p *metadata.PGConfig) []contact.Copy {
 	q := contact.Comparison{Clock: clock.Real(), Certs: t.m.Peers(), Cluster: t.cluster.Cluster, Volume: t.volume.ID, PG: p.Index}
@@ -132,6 +146,9 @@ func (t *truster) trust(ctx context.Context, p *metadata.PGConfig, copies []cont
 func trustCopy(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	volume, index, err := groupArgs(c)
 	if err != nil {
+		return err
+	}
+	if err := warnOfUnknownNodes(ctx, c, m); err != nil {
 		return err
 	}
 	t, err := newTruster(ctx, c, m, volume)
@@ -212,6 +229,9 @@ func (s *trustSummary) warn(w io.Writer, volume string) {
 // trustAll declares the best copy whole of each group that needs it. It fails if one cannot
 // be helped so.
 func trustAll(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+	if err := warnOfUnknownNodes(ctx, c, m); err != nil {
+		return err
+	}
 	t, err := newTruster(ctx, c, m, c.Args().First())
 	if err != nil {
 		return err
@@ -225,6 +245,9 @@ func trustAll(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 
 // trustAllVolumes is trustAll for every volume. One that fails does not stop the others.
 func trustAllVolumes(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+	if err := warnOfUnknownNodes(ctx, c, m); err != nil {
+		return err
+	}
 	volumes, err := m.Volumes(ctx)
 	if err != nil {
 		return err
@@ -288,6 +311,10 @@ func (t *truster) trustGroups(ctx context.Context) (sum trustSummary, total int,
 
 // report prints what trustGroups has done.
 func (t *truster) report(w io.Writer, sum trustSummary, groups int) {
+	if sum.done == 0 {
+		fmt.Fprintf(w, "checked %s: none changed\n", block.Counted(groups, "group"))
+		return
+	}
 	fmt.Fprintf(w, "of %s %d had too few copies that are not in doubt; the best of each counts as whole in some seconds\n", block.Counted(groups, "group"), sum.done)
 	if n := sum.givenUp; n > 0 {
 		fmt.Fprintf(w, "%s without copies that are lost; %s\n", map[bool]string{true: "1 group goes on", false: fmt.Sprintf("%d groups go on", n)}[n == 1], t.next())
