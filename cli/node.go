@@ -28,6 +28,7 @@ type nodeJSON struct {
 
 	Maintenance  float64   `json:"maintenance_seconds"` // that are left
 	GivenUp      bool      `json:"given_up"`            // its copies are made anew on other nodes
+	Unreachable  bool      `json:"unreachable"`         // it is up, but other daemons cannot connect to it
 	Unmended     int       `json:"unmended"`
 	Folder       string    `json:"folder"`
 	Failed       string    `json:"failed,omitempty"`
@@ -90,7 +91,7 @@ func toNodeJSON(n metadata.Node) nodeJSON {
 	return nodeJSON{
 		ID: string(n.ID), Zone: string(n.Zone), Machine: n.Machine, Address: n.Address, State: n.State.String(), Up: n.Up, Segments: n.Segments,
 		Capacity: uint64(n.Capacity), Used: uint64(n.Used), Live: uint64(n.Live), Damaged: n.Damaged,
-		Maintenance: n.Maintenance.Seconds(), GivenUp: n.GivenUp, Unmended: h.Unmended, Folder: h.Folder, Failed: h.Failed, Fullness: h.Fullness.String(),
+		Maintenance: n.Maintenance.Seconds(), GivenUp: n.GivenUp, Unreachable: n.Unreachable, Unmended: h.Unmended, Folder: h.Folder, Failed: h.Failed, Fullness: h.Fullness.String(),
 		Dead: uint64(h.Dead), Reserved: uint64(h.Reserved), Free: uint64(h.Free), Log: uint64(n.Log),
 		IndexBlocks: h.IndexBlocks, IndexBytes: uint64(h.IndexBytes), IndexLimit: uint64(h.IndexLimit), Stalls: h.Stalls, LongestFlush: h.LongestFlush.Seconds(), Flush: h.Flush.Seconds(),
 		Scrub: scrubJSON{
@@ -119,8 +120,11 @@ func nodeTable(w *tabwriter.Writer, nodes []metadata.Node) {
 	row(w, "NODE", "ZONE", "UP", "STATE", "SEGMENTS", "USED", "LIVE", "CAPACITY", "DAMAGED", "ADDRESS", "MACHINE")
 	for _, n := range nodes {
 		up := "up"
-		if !n.Up {
+		switch {
+		case !n.Up:
 			up = "DOWN"
+		case n.Unreachable:
+			up = "UNREACHABLE"
 		}
 		row(w, n.ID, n.Zone, up, decided(n), n.Segments, human(n.Used), human(n.Live), human(n.Capacity), n.Damaged, n.Address, n.Machine)
 	}

@@ -172,7 +172,7 @@ func NodeToPB(n Node) *pb.Node {
 		Capacity: uint64(n.Capacity), State: pb.NodeState(n.State), Segments: uint32(n.Segments),
 		Up: n.Up, Heard: n.Heard, SilentNs: int64(n.Silent), Used: uint64(n.Used), Live: uint64(n.Live),
 		Log: uint64(n.Log), Damaged: n.Damaged, Health: diskHealthToPB(n.Health), MaintenanceNs: int64(n.Maintenance),
-		Machine: n.Machine, GivenUp: n.GivenUp, Departed: uint32(n.Departed), Trashed: uint32(n.Trashed),
+		Machine: n.Machine, GivenUp: n.GivenUp, Departed: uint32(n.Departed), Trashed: uint32(n.Trashed), Unreachable: n.Unreachable,
 	}
 }
 
@@ -183,7 +183,7 @@ func nodeFromPB(p *pb.Node) (n Node, err error) {
 		Segments: int(p.GetSegments()), Up: p.GetUp(), Heard: p.GetHeard(), Silent: time.Duration(p.GetSilentNs()),
 		Used: block.ByteCount(p.GetUsed()), Live: block.ByteCount(p.GetLive()), Log: block.ByteCount(p.GetLog()),
 		Damaged: p.GetDamaged(), Health: diskHealthFromPB(p.GetHealth()), Maintenance: time.Duration(p.GetMaintenanceNs()),
-		Machine: p.GetMachine(), GivenUp: p.GetGivenUp(), Departed: int(p.GetDeparted()), Trashed: int(p.GetTrashed()),
+		Machine: p.GetMachine(), GivenUp: p.GetGivenUp(), Departed: int(p.GetDeparted()), Trashed: int(p.GetTrashed()), Unreachable: p.GetUnreachable(),
 	}
 	n.Disk, err = IDFromPB[block.DiskID]("disk", p.GetDisk())
 	return n, err

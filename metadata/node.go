@@ -315,7 +315,7 @@ type Node struct {
 	Health  DiskHealth
 	// Slow: its disk is far slower than others of its zone (H27). Clients are told in Problems.
 	Slow bool
-	// Unreachable: it sends heartbeats, but no witness can connect to it (L6). As Slow.
+	// Unreachable: it sends heartbeats, but no witness can connect to it (L6).
 	Unreachable bool
 	// Untried and Missed are set only while a group is placed. Untried: no witness has confirmed that it accepts
 	// connections. Missed: the gateway that asks for the group has failed to reach it.

@@ -63,6 +63,8 @@ func state(n *metadata.Node) (m mood, says string) {
 		return ill, "given up"
 	case !n.Up:
 		return ill, "silent"
+	case n.Unreachable:
+		return ill, "unreachable"
 	case h.Unmended > 0:
 		return ill, "damaged"
 	case h.Fullness >= metadata.DiskFull:
@@ -92,7 +94,7 @@ func (k *view) zones() (all []zone) {
 		z := &all[at]
 		z.All++
 		z.Used, z.Holds = z.Used+d.Used, z.Holds+d.Capacity
-		if d.Up && d.Health.Failed == "" {
+		if d.Usable() {
 			z.Works++
 		}
 		if badness[d.Mood] > badness[z.Mood] {
@@ -131,7 +133,7 @@ func (k *view) disksPage(query url.Values) any {
 	for i := range k.Status.Nodes {
 		d := k.diskOf(&k.Status.Nodes[i])
 		p.Used, p.Size = p.Used+d.Used, p.Size+d.Capacity
-		if d.Up && d.Health.Failed == "" {
+		if d.Usable() {
 			p.Works++
 		}
 		if z := string(d.Zone); !slices.Contains(p.Zones, z) {

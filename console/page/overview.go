@@ -106,7 +106,7 @@ func (k *view) verdict() verdict {
 func (k *view) facts() []fact {
 	disks, voters, there, leader := 0, 0, 0, ""
 	for i := range k.Status.Nodes {
-		if n := &k.Status.Nodes[i]; n.Up && n.Health.Failed == "" {
+		if k.Status.Nodes[i].Usable() {
 			disks++
 		}
 	}

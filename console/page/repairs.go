@@ -37,7 +37,7 @@ func (k *view) repair() repair {
 		if d.Copies > 0 && (n.GivenUp || n.State == metadata.NodeDraining) {
 			r.Leaving = append(r.Leaving, d)
 		}
-		if !n.Up || n.Health.Failed != "" {
+		if !n.Usable() {
 			if d.Mood == unknown && !k.old() {
 				unheard = true
 			} else if d.Copies > 0 && !n.GivenUp {

@@ -70,6 +70,7 @@ func TestRepairTellsWhatIsMissing(t *testing.T) {
 			"in an upgrade":          {"healthy", func(k *page.Known) { k.Status.Level = 4; fails(k) }, []string{nothing, "until the upgrade of the cluster is over", "not gone for"}},
 			"a disk has failed":      {"healthy", fails, []string{nothing, "7,025 copies missing", "a4 (disk failed)", "gone for 20 minutes (setting repair-after)"}},
 			"in maintenance":         {"healthy", node(func(n *metadata.Node) { n.Up, n.Maintenance = false, time.Minute }), []string{nothing, "That is planned", "not repair-after"}},
+			"unreachable":            {"healthy", node(func(n *metadata.Node) { n.Unreachable = true }), []string{nothing, "a4 (unreachable)"}},
 			"it was empty":           {"healthy", node(func(n *metadata.Node) { n.Up, n.Segments = false, 0 }), []string{"Nothing to repair"}},
 			"not heard yet":          {"healthy", node(func(n *metadata.Node) { n.Up, n.Heard = false, false }), []string{nothing, "Not known yet"}},
 			"damage is left":         {"healthy", node(func(n *metadata.Node) { n.Health.Unmended = 3 }), []string{nothing, "3 places damaged"}},

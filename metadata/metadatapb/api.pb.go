@@ -2315,6 +2315,7 @@ type Node struct {
 	GivenUp       bool                   `protobuf:"varint,19,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`                   // its copies are made anew on other nodes
 	Departed      uint32                 `protobuf:"varint,20,opt,name=departed,proto3" json:"departed,omitempty"`                                // of segments: they are none of their groups' any more
 	Trashed       uint32                 `protobuf:"varint,21,opt,name=trashed,proto3" json:"trashed,omitempty"`                                  // of departed: they are of deleted volumes that can be had back
+	Unreachable   bool                   `protobuf:"varint,22,opt,name=unreachable,proto3" json:"unreachable,omitempty"`                          // it is up, but other daemons cannot connect to it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2494,6 +2495,13 @@ func (x *Node) GetTrashed() uint32 {
 		return x.Trashed
 	}
 	return 0
+}
+
+func (x *Node) GetUnreachable() bool {
+	if x != nil {
+		return x.Unreachable
+	}
+	return false
 }
 
 type ListNodesRequest struct {
@@ -10114,7 +10122,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x03scl\x18\x05 \x01(\x04R\x03scl\"U\n" +
 	"\x0eTrustedSegment\x121\n" +
 	"\x03ref\x18\x01 \x01(\v2\x1f.sextant.metadata.v1.SegmentRefR\x03ref\x12\x10\n" +
-	"\x03scl\x18\x02 \x01(\x04R\x03scl\"\xc0\x04\n" +
+	"\x03scl\x18\x02 \x01(\x04R\x03scl\"\xe2\x04\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x18\n" +
@@ -10137,7 +10145,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\amachine\x18\x12 \x01(\tR\amachine\x12\x19\n" +
 	"\bgiven_up\x18\x13 \x01(\bR\agivenUp\x12\x1a\n" +
 	"\bdeparted\x18\x14 \x01(\rR\bdeparted\x12\x18\n" +
-	"\atrashed\x18\x15 \x01(\rR\atrashed\"&\n" +
+	"\atrashed\x18\x15 \x01(\rR\atrashed\x12 \n" +
+	"\vunreachable\x18\x16 \x01(\bR\vunreachable\"&\n" +
 	"\x10ListNodesRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"A\n" +
 	"\x0eListNodesReply\x12/\n" +

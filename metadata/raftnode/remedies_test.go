@@ -178,6 +178,10 @@ func TestL6StatusNamesAnUnreachableNode(t *testing.T) {
 	if problems := d.n.status().Problems; !slices.ContainsFunc(problems, named) {
 		t.Errorf("status: %+v", problems)
 	}
+	nodes, err := d.c.Nodes(within(t))
+	if err != nil || len(nodes) == 0 || slices.ContainsFunc(nodes, func(n metadata.Node) bool { return n.Unreachable != (n.ID == "a3") }) {
+		t.Errorf("node list: %+v, %v", nodes, err)
+	}
 	pg, err := d.c.EnsurePG(within(t), d.v.ID, 1, 5)
 	if err != nil || slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == "a3" }) {
 		t.Errorf("a new group: %+v, %v", pg, err)
