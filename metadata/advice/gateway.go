@@ -9,6 +9,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
+const restoreKey = "restore its access to the key; it needs no restart, and checks again within a minute"
+
 // Warnings returns what an operator should know although the cluster is healthy. Unlike
 // Problems they fail no check, so they cannot stop a restart loop that waits for health
 // (L7). It is a pure function.
@@ -30,6 +32,10 @@ func Warnings(st metadata.Status) (all []metadata.Problem) {
 					what += "; connected that way: " + named(n)
 				}
 				add(what, "restart it with --tls require once all clients have certificates, or with --tls on to keep admitting them")
+			case metadata.NoticeKeys:
+				if n.Total == 0 { // no volume is known to need it, and key files may come later
+					add("cannot read one of its --volume-keys, so volumes that need it will not open there: "+n.Detail, restoreKey)
+				}
 			case metadata.NoticeClientCertificates: // no problem: the client may have a renewed one that it has not used yet
 				add(fmt.Sprintf("a certificate of its clients (%s) %s; a client cannot reconnect with an expired one", named(n), expiry(n.Left)),
 					"renew each (sextant cert renew) and copy it to the client; this warning ends when the client reconnects")
@@ -53,11 +59,9 @@ func gatewayProblems(gateways []metadata.Gateway) (all []metadata.Problem) {
 			case metadata.NoticeCertificate:
 				all = append(all, gatewayCertificate(g.ID, g.Address, n.Left))
 			case metadata.NoticeKeys:
-				what := "cannot read one of its --volume-keys, so volumes that need it will not open there"
 				if n.Total > 0 {
-					what = fmt.Sprintf("cannot unwrap the keys of %s (%s), which will not open there after a restart or failover", block.Counted(n.Total, "volume"), named(n))
+					add(fmt.Sprintf("cannot unwrap the keys of %s (%s), which will not open there after a restart or failover: %s", block.Counted(n.Total, "volume"), named(n), n.Detail), restoreKey)
 				}
-				add(what+": "+n.Detail, "restore its access to the key; it needs no restart, and checks again within a minute")
 			}
 		}
 	}

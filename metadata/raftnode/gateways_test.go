@@ -123,8 +123,8 @@ func TestL7NoticesReachTheOperator(t *testing.T) {
 		!strings.Contains(st.Problems[0].What, "Vault refuses") || !strings.Contains(st.Problems[1].What, "expires within 2 days") {
 		t.Errorf("problems: %v", st.Problems)
 	}
-	g.report(metadata.GatewayReport{Gateway: "g-a", Address: "x:1"})
-	if st := g.want("g-a:up"); len(st.Problems) != 0 {
-		t.Errorf("afterwards: %v", st.Problems)
+	g.report(metadata.GatewayReport{Gateway: "g-a", Address: "x:1", Notices: []metadata.GatewayNotice{{Kind: metadata.NoticeKeys, Detail: "no file"}}})
+	if st := g.want("g-a:up"); len(st.Problems) != 0 || len(st.Warnings) != 1 {
+		t.Errorf("with a missing key that no volume needs: problems %v, warnings %v", st.Problems, st.Warnings)
 	}
 }
