@@ -164,6 +164,11 @@ func TestA6LateWritesNeverShow(t *testing.T) {
 				t.Errorf("round %d: %q is at %v, after 'n' was acknowledged there", i, p[replyBytes], off)
 			}
 		}
+		// Left open, it would be displaced by the next round, as if two live clients shared the name (L15).
+		newer.put(header(nbdDisconnect, 0, 0, 0))
+		if _, err := io.Copy(io.Discard, newer); err != nil {
+			t.Fatalf("round %d: disconnecting: %v", i, err)
+		}
 	}
 }
 

@@ -24,6 +24,7 @@ const (
 	nbdRequestMagic = 0x25609513
 	nbdRead         = 0
 	nbdWrite        = 1
+	nbdDisconnect   = 2
 	nbdExportName   = 1
 	replyBytes      = 16 // of a simple reply, before its data
 )
