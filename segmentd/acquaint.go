@@ -19,6 +19,7 @@ const peersFor = 5 * time.Minute
 type acquainted struct {
 	peers []contact.Peer
 	at    time.Time // when they were asked for; zero: ask in the next round
+	stale bool      // one did not answer while the segment was not compared yet: ask again
 	watch pull.Watch
 }
 
@@ -53,7 +54,7 @@ func (g *gossiper) due(all []*hosted) []due {
 			a = &acquainted{}
 			g.known[ref.Segment] = a
 		}
-		if !h.catching.Load() && (a.at.IsZero() || now.Sub(a.at) >= peersFor) {
+		if !h.catching.Load() && (a.at.IsZero() || a.stale || now.Sub(a.at) >= peersFor) {
 			list = append(list, due{h, ref, a})
 		}
 	}
@@ -116,7 +117,7 @@ func (g *gossiper) meet(d due, copies []contact.Peer, err error) {
 	if errors.Is(err, block.NotFound) || err == nil && len(d.a.peers) == 0 {
 		d.h.compared.Store(true) // nobody's any more, or the only copy
 	}
-	d.a.at = g.s.clock.Now()
+	d.a.at, d.a.stale = g.s.clock.Now(), false
 	if len(d.a.peers) == 0 && len(copies) != 1 {
 		d.a.at = time.Time{} // perhaps next time
 	}

@@ -169,6 +169,8 @@ func (g *gossiper) lookAll(doors map[door][]question) {
 	for _, all := range doors {
 		for _, q := range all {
 			if q.stand == nil {
+				// The peer may have restarted, too, and registered a new address since.
+				g.known[q.h.log.ID()].stale = !q.h.compared.Load()
 				continue
 			}
 			answers[q.h]++

@@ -50,3 +50,19 @@ func TestL13GossipIsNoWriter(t *testing.T) {
 		t.Errorf("only a peer was heard, and the heartbeat reports the writers %v", writers)
 	}
 }
+
+// TestR20MovedPeersAreLookedUpAgain covers daemons that restart together at new addresses. The
+// first one learns its peers' old addresses, and must not stay uncompared for peersFor.
+func TestR20MovedPeersAreLookedUpAgain(t *testing.T) {
+	d := daemonOn(t, memfs.New(0))
+	d.opened()
+	all := d.Server.segments.all()
+	for _, compared := range []bool{false, true} {
+		all[0].compared.Store(compared)
+		g := &gossiper{s: d.Server, known: map[block.SegmentID]*acquainted{mine: {at: d.Server.clock.Now()}}}
+		g.lookAll(map[door][]question{{}: {{h: all[0]}}}) // no answer
+		if due := len(g.due(all)) > 0; due == compared {
+			t.Errorf("compared: %v; its peers are looked up again: %v", compared, due)
+		}
+	}
+}
