@@ -59,13 +59,24 @@ func (l *savedLists) keepOne(ctx context.Context, to view.Volume, v metadata.Vol
 	if err == nil {
 		err = l.keepKeys(ctx, to, v.Keys)
 	}
-	if err == nil && v.Owner != l.owners[v.ID] {
-		if err = to.SetOwner(ctx, string(v.Owner)); err == nil {
-			l.owners[v.ID] = v.Owner
-		}
+	if err == nil {
+		err = l.keepOwner(ctx, to, v)
 	}
 	if errors.Is(err, block.NotFound) {
 		return nil
+	}
+	return err
+}
+
+// keepOwner stores the owner of v. A volume without one may have had one before, which only the
+// store knows. That takes a request per volume, so it is checked only for deleted volumes.
+func (l *savedLists) keepOwner(ctx context.Context, to view.Volume, v metadata.Volume) error {
+	if stored, known := l.owners[v.ID]; stored == v.Owner && (known || !v.Deleting) {
+		return nil
+	}
+	err := to.SetOwner(ctx, string(v.Owner))
+	if err == nil {
+		l.owners[v.ID] = v.Owner
 	}
 	return err
 }
@@ -76,9 +87,16 @@ const saveTimeout = 5 * time.Second
 // saveBeforeDelete stores the list, owner and keys of a volume that is about to be deleted (C12).
 // Gateways store them too, but the volume may be gone before the next one looks.
 func saveBeforeDelete(ctx context.Context, m *metadata.Client, v metadata.Volume) error {
+	v.Deleting = true
+	err := saveNow(ctx, m, v)
 	if v.Access == nil && v.Keys == nil && v.Owner == "" {
-		return nil
+		return nil // most such volumes never had an owner, so an unreachable store is not worth a warning
 	}
+	return err
+}
+
+// saveNow stores the list, owner and keys of v in the cluster's backup store, if there is one.
+func saveNow(ctx context.Context, m *metadata.Client, v metadata.Volume) error {
 	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 	defer cancel()
 	settings, err := m.Settings(ctx)

@@ -84,6 +84,30 @@ func TestC12GatewayStoresListsOfTrashedVolumes(t *testing.T) {
 	}
 }
 
+// After --owner none, a process that has not seen the earlier owner must still clear it in the store.
+func TestC12DeletedVolumeLosesItsEarlierOwner(t *testing.T) {
+	m, folder := loneMember(t), t.TempDir()
+	setBackup(t, m, folder)
+	v := listedVolume(t, m, "v", "*")
+	info, err := m.ClusterInfo(t.Context())
+	testutil.Must(t, err)
+	store, err := openStore(t.Context(), folder)
+	testutil.Must(t, err)
+	at := beginBackup(t, store, info.Cluster, v.ID)
+	for name, save := range map[string]func() error{
+		"volume delete": func() error { return saveBeforeDelete(t.Context(), m, v) },
+		"a new gateway": func() error {
+			return new(savedLists).keep(t.Context(), store, info.Cluster, []metadata.Volume{{ID: v.ID, Deleting: true, Trash: 1}})
+		},
+	} {
+		testutil.Must(t, at.SetOwner(t.Context(), "web"))
+		testutil.Must(t, save())
+		if got, err := at.Owner(t.Context()); err != nil || got != "" {
+			t.Errorf("after %s the stored owner is %q, %v", name, got, err)
+		}
+	}
+}
+
 func setBackup(t *testing.T, m *metadata.Client, folder string) {
 	t.Helper()
 	_, err := m.SetSettings(t.Context(), []metadata.SettingText{{Name: "backup", Value: folder}})
