@@ -23,6 +23,8 @@ type edit struct {
 	image *slab.Buffer
 	late  bool       // it had to wait before it could be read
 	was   []wire.Run // what the block held
+
+	committed block.LSN // the group's commit point when the edit arrived
 }
 
 // newEdit makes an edit of n bytes from at on, within a block.
@@ -70,6 +72,7 @@ func (g *group) edit(b *outbox, e *edit) {
 		e.end(b, g.v.ended())
 		return
 	}
+	e.committed = g.mu.machine.Committed()
 	if g.mu.rmw.Overlaps(e.Block, 1) {
 		e.late = true
 		g.mu.rmw.Wait(&e.Item)
@@ -133,9 +136,13 @@ func (g *group) wasRead(i *rmw.Item, err error) {
 	})
 }
 
+// read is called with the group's lock held.
 func (e *edit) read() *readOp {
 	e.image = slab.Get(block.Size)
 	r := &readOp{g: e.g, owner: e, block: e.Block, count: 1, dst: e.image.Bytes(), began: e.Began}
+	if e.g.mu.machine.Committed() > e.committed {
+		r.began = e.g.v.now() // waiting behind records that commit does not use up the hold time (L2)
+	}
 	r.runs = func(runs []wire.Run) { e.was = append(e.was[:0], runs...) }
 	if o := e.g.v.lower(); o != nil {
 		o.complete(r)

@@ -244,6 +244,31 @@ func TestL2WritesBehindAnEditSurviveABacklog(t *testing.T) {
 	}
 }
 
+// An edit's read gets a full hold time after a backlog, but not after a wait without commits.
+func TestL2ReadOfAnEditSurvivesABacklog(t *testing.T) {
+	for _, backlog := range []bool{true, false} {
+		fake := clock.NewFake(time.Unix(1000, 0))
+		s := scriptedOver(t, scriptedVolume(t, fake, testHold), fake, healthyLinks{})
+		if backlog {
+			s.write(7)
+		}
+		e := s.newEdit(s.v.newWriteOp(&outcome{}, 0), 7, 5, 3, nil, nil)
+		s.edit(&outbox{}, e)
+		s.pass(testHold - time.Second)
+		for i := range quorum.Member(6) {
+			s.ack(i)
+		}
+		r := e.read() // the volume runs no jobs, so the test takes the read itself
+		fake.Advance(2 * time.Second)
+		if expired := s.v.heldOut(r.began); expired == backlog {
+			t.Errorf("backlog %v: the read has expired: %v", backlog, expired)
+		}
+		if fake.Advance(testHold); !s.v.heldOut(r.began) {
+			t.Errorf("backlog %v: the read outlasts its own hold time", backlog)
+		}
+	}
+}
+
 // TestB5StandingStillIsNoWaiting: a gateway is stopped for longer than the hold time. What
 // waited then gets the whole time once more.
 func TestB5StandingStillIsNoWaiting(t *testing.T) {
