@@ -246,6 +246,33 @@ func TestD3TrustEndsWithTheStart(t *testing.T) {
 	}
 }
 
+// Repeating pg trust before the group has opened must not let it open without fencing all voters.
+func TestR30RepeatedTrustStillFencesAll(t *testing.T) {
+	_, _, c := leased(t)
+	sixDaemons(t, c)
+	v := create(t, c, "v", block.MiB)
+	open(t, c, "v", "g1")
+	pg, err := c.EnsurePG(within(t), v.ID, 1, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, plan := range []metadata.TrustPlan{{Reached: 77, Voters: []int{3, 4, 5}}, {Reached: 77}} {
+		if err := c.ApplyTrust(within(t), v.ID, &pg, plan); err != nil {
+			t.Fatal(err)
+		}
+		if pg, err = c.PG(within(t), "v", 0, 0); err != nil || pg.GivenUp != 1 {
+			t.Fatalf("after command %d the group is %+v, %v", i+1, pg, err)
+		}
+	}
+	// Earlier releases cannot choose voters, and go on without one more copy this way.
+	if err := c.TrustGroup(within(t), v.ID, 0, 77, nil); err != nil {
+		t.Fatal(err)
+	}
+	if pg, err = c.PG(within(t), "v", 0, 0); err != nil || pg.GivenUp != 0 {
+		t.Errorf("after the command of an earlier release the group is %+v, %v", pg, err)
+	}
+}
+
 // TestD6NodeThatWentBackIsDoubted: a gateway has found it. The node is ordered to end, its
 // next start to doubt its copies; what is said of a former start comes late.
 func TestD6NodeThatWentBackIsDoubted(t *testing.T) {

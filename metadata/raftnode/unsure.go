@@ -127,6 +127,9 @@ func (s *forCluster) TrustGroup(ctx context.Context, req *pb.TrustGroupRequest) 
 		if err := s.giveUp(ctx, &pg, req); err != nil {
 			return nil, err
 		}
+	case req.GetMembership() > 0 && scl >= pg.Reached && v.Keys == nil:
+		// SettleFor would only drop the requirement to fence all voters (R30). A request that quotes
+		// the membership comes from PlanTrust, which names the lost copies if a voter is missing.
 	case settles, v.Keys != nil: // the copies may need old data keys again (E8)
 		if _, err := s.propose(ctx, &pb.Command{Body: &pb.Command_SettleFor{SettleFor: &pb.SettleFor{Volume: req.GetVolume(), Pg: req.GetPg(), Lsn: req.GetScl()}}}); err != nil {
 			return nil, err
