@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/trust"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -48,6 +49,9 @@ func sendAccessChange(ctx context.Context, c *cli.Context, m *metadata.Client, v
 	}
 	var names, certificates []string
 	for _, x := range change.Allow {
+		if meant := withLikelyRole(x.Client); meant != "" {
+			fmt.Fprintf(c.App.ErrWriter, "warning: %s names no role, so it matches none of the cluster's certificates%s\n", x.Client, didYouMean(meant))
+		}
 		if x.Claimable() {
 			names, certificates = append(names, x.Client), append(certificates, metadata.Spellings(x.Client)[1])
 		}
@@ -59,6 +63,23 @@ func sendAccessChange(ctx context.Context, c *cli.Context, m *metadata.Client, v
 		did(c, "warning: a client without a certificate can claim to be %s, unless the gateway requires one. To require it for this volume, run: sextant volume allow %s %s", strings.Join(names, " or "), v.Name, strings.Join(certificates, " "))
 	}
 	return changed, nil
+}
+
+// withLikelyRole returns entry with its role corrected if it looks like a mistyped ROLE/ID, or "".
+// Such an entry is still valid: it may be the common name of a certificate of another CA.
+func withLikelyRole(entry string) string {
+	role, id, found := strings.Cut(entry, "/")
+	if !found || slices.Contains(trust.Roles, trust.Role(role)) {
+		return ""
+	}
+	var roles []string
+	for _, r := range trust.Roles {
+		roles = append(roles, string(r))
+	}
+	if likely := near(role, roles); likely != "" {
+		return likely + "/" + id
+	}
+	return ""
 }
 
 // withBareNames returns the change with bare names in place of client/ID entries, and the entries that it allows in that weaker form.
