@@ -17,6 +17,10 @@ const (
 	// resizeLong is how long the kernel may wait for requests in flight before the log tells of it, or a
 	// helper that is to end does so.
 	resizeLong = time.Minute
+	// liftEvery is how often a lift of the volume's limits is renewed, and drainLifts how many the
+	// first wait may use. The gateway grants only so many, and the resize needs one, too.
+	liftEvery  = 2 * time.Second
+	drainLifts = 7
 )
 
 // askSize asks the gateway whether the volume has grown (A8). If it has, the event comes once the requests
@@ -43,26 +47,40 @@ func (k *Keeper) askSize(ctx context.Context) {
 		if e.Size <= size {
 			return event{what: greeted}
 		}
-		if !liftLimits(ctx, gateway, name) {
+		// The wait may outlast its lifts, or the gateway, so the resize gets one of its own.
+		if !k.drain(ctx, func() bool { return liftLimits(ctx, gateway, name) }) || !liftLimits(ctx, gateway, name) {
 			return event{what: ticked}
 		}
-		drained := aside(k.device.drain)
+		return event{what: ticked, size: e.Size}
+	})
+}
+
+// drain waits until the requests in flight have ended, and reports whether the device may grow.
+// It calls lift first, and a few more times while a large backlog passes.
+func (k *Keeper) drain(ctx context.Context, lift func() bool) bool {
+	if !lift() {
+		return false
+	}
+	drained := aside(k.device.drain)
+	renew := time.NewTicker(liftEvery)
+	defer renew.Stop()
+	for lifts := 1; ; lifts++ {
 		select {
 		case err := <-drained:
 			if err != nil {
 				k.cfg.Logger.Warn("the device grows without waiting for its requests first", "device", k.device.Path(), "err", err)
 			}
+			return true
 		case <-ctx.Done():
 			// The process lasts until those requests have ended, and with TLS they need its relay (A14).
 			_ = within(resizeLong, drained) // the device does not grow now
-			return event{what: ticked}
+			return false
+		case <-renew.C:
+			if lifts < drainLifts {
+				lift() // the requests wait for another gateway if this one is gone
+			}
 		}
-		// The first wait may have outlasted the lift, or the gateway.
-		if !liftLimits(ctx, gateway, name) {
-			return event{what: ticked}
-		}
-		return event{what: ticked, size: e.Size}
-	})
+	}
 }
 
 func askGateway(ctx context.Context, gateway greet.Address, name greet.Name) (greet.Export, error) {

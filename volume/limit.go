@@ -20,8 +20,9 @@ const (
 	// liftFor is how long limits are lifted when a client's device is about to grow (A8).
 	liftFor = 3 * time.Second
 	// liftsPerSize bounds how often that is granted for one size of the volume, so that a
-	// client cannot escape its limits by asking again and again. A device asks twice.
-	liftsPerSize = 8
+	// client cannot escape its limits by asking again and again. A device asks twice, or up to
+	// eight times behind a large backlog.
+	liftsPerSize = 16
 )
 
 // limits hold requests of clients back (rule H25). Both buckets may be overdrawn by one request, of

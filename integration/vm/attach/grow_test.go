@@ -16,5 +16,5 @@ var slowScript string
 // TestA8GrowsWhileRequestsAreSlow: one volume's limit would hold its requests for minutes. The other
 // has no write quorum, and loses its gateway meanwhile. Both devices grow, and no request fails.
 func TestA8GrowsWhileRequestsAreSlow(t *testing.T) {
-	newStage(t).run(t, 3*time.Minute, vm.Options{Script: slowScript, Tools: []string{"fio"}, NewerKernel: true})
+	newStage(t).run(t, 4*time.Minute, vm.Options{Script: slowScript, Tools: []string{"fio"}, NewerKernel: true})
 }

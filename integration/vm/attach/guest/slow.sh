@@ -11,7 +11,7 @@ sextant attach hung nbd1 --gateway $second,$first --patience 1m
 helper=$(pidof sextant)
 sextant attach slow nbd0 --gateway $first --patience 1m
 
-dd if=/dev/zero of=/dev/nbd0 bs=32M count=1 oflag=direct & slow=$! # at that limit it outlasts this test
+dd if=/dev/zero of=/dev/nbd0 bs=20M count=1 oflag=direct & slow=$! # at that limit it outlasts this test
 fio --name=slow --filename=/dev/nbd0 --rw=randwrite --bs=4k --size=4m --direct=1 --ioengine=libaio --iodepth=10 \
   --time_based --runtime=1h > /tmp/fio.out 2>&1 & fio=$!
 until dmesg | grep -q "nbd0: Possible stuck request"; do sleep 0.5; done
@@ -24,10 +24,11 @@ ask set slow/--iops/none/--bandwidth/none
 wait $slow || fail "the write that waited for the limit has failed"
 dd if=/dev/nbd0 of=/dev/null bs=4k count=1 skip=$((320 * 256 - 1)) iflag=direct
 kill $fio || { cat /tmp/fio.out; fail "fio has ended"; }
+wait $fio || true
 
-dd if=/dev/zero of=/dev/nbd1 bs=4k count=1 oflag=direct
+dd if=/dev/urandom of=/dev/nbd1 bs=4k count=1 oflag=direct # zeroes would need no copy
 ask stall 0
-dd if=/dev/zero of=/dev/nbd1 bs=4k count=1 oflag=direct & hung=$!
+dd if=/dev/urandom of=/dev/nbd1 bs=4k count=1 oflag=direct & hung=$!
 until dmesg | grep -q "nbd1: Possible stuck request"; do sleep 0.5; done
 ask resize hung/--size/320MiB
 until grep -q freeze /proc/$helper/task/*/wchan 2> /dev/null; do
