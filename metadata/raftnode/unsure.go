@@ -121,17 +121,19 @@ func (s *forCluster) TrustGroup(ctx context.Context, req *pb.TrustGroupRequest) 
 	scl := block.LSN(req.GetScl())
 	givesUp := len(req.GetLost()) > 0 || len(req.GetVoters()) > 0
 	settles := givesUp || scl < pg.Reached || pg.GivenUp > 0
+	// A request that quotes the membership comes from PlanTrust, which names the lost copies if a voter
+	// is missing. If it names none, the next opening can still fence all voters, and must (R30).
+	keepFence := req.GetMembership() > 0 && !givesUp
 	switch {
 	case !placed:
 	case givesUp:
 		if err := s.giveUp(ctx, &pg, req); err != nil {
 			return nil, err
 		}
-	case req.GetMembership() > 0 && scl >= pg.Reached && v.Keys == nil:
-		// SettleFor would only drop the requirement to fence all voters (R30). A request that quotes
-		// the membership comes from PlanTrust, which names the lost copies if a voter is missing.
+	case keepFence && scl >= pg.Reached && v.Keys == nil: // nothing changes
 	case settles, v.Keys != nil: // the copies may need old data keys again (E8)
-		if _, err := s.propose(ctx, &pb.Command{Body: &pb.Command_SettleFor{SettleFor: &pb.SettleFor{Volume: req.GetVolume(), Pg: req.GetPg(), Lsn: req.GetScl()}}}); err != nil {
+		settle := &pb.SettleFor{Volume: req.GetVolume(), Pg: req.GetPg(), Lsn: req.GetScl(), KeepFence: keepFence}
+		if _, err := s.propose(ctx, &pb.Command{Body: &pb.Command_SettleFor{SettleFor: settle}}); err != nil {
 			return nil, err
 		}
 	}

@@ -190,7 +190,7 @@ func (vs *volumes) dispatchGroup(c *pb.Command) Result {
 	case *pb.Command_ForgetSegments:
 		return Result{Err: vs.forgetSegments(b.ForgetSegments)}
 	case *pb.Command_SettleFor:
-		return Result{Err: vs.settleFor(b.SettleFor)}
+		return Result{Err: vs.settleFor(b.SettleFor, c.GetVersion())}
 	case *pb.Command_GiveUp:
 		return vs.giveUp(b.GiveUp)
 	case *pb.Command_BeginReplace:

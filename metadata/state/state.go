@@ -54,6 +54,7 @@ import (
 //	   Rollbacks that are checked only for their growth: CreateVolume.replaces.
 //	   Survivors that did not vote may join when copies are given up: GiveUp.voters.
 //	   Purges that spare a volume that was undeleted: DeleteVolume.purge.
+//	   Repeated pg trust commands that keep the fence: SettleFor.keep_fence.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is

@@ -76,3 +76,18 @@ func TestL12ReplacementUnderWayEnds(t *testing.T) {
 		}
 	}
 }
+
+// TestR30RepeatedTrustKeepsTheFence lowers what the next opening has to find, and checks that the opening still has to
+// fence all voters.
+func TestR30RepeatedTrustKeepsTheFence(t *testing.T) {
+	l := withoutZone(t, "c").atSurvivorsLevel()
+	l.ok(l.regroup([]int{0, 1, 2, 5}, []int{3, 4}))
+	l.ok(&pb.Command{Body: &pb.Command_SettleFor{SettleFor: &pb.SettleFor{Volume: id(1), Lsn: 70, KeepFence: true}}})
+	if pg := l.group(); pg.GivenUp == 0 || pg.Reached != 70 {
+		t.Errorf("with keep_fence the group is %+v", pg)
+	}
+	l.ok(&pb.Command{Body: &pb.Command_SettleFor{SettleFor: &pb.SettleFor{Volume: id(1), Lsn: 70}}})
+	if pg := l.group(); pg.GivenUp != 0 {
+		t.Errorf("without keep_fence the group is %+v", pg)
+	}
+}

@@ -251,9 +251,12 @@ func (s *State) recount() {
 	}
 }
 
+// keepFenceLevel is the first level at which SettleFor.keep_fence counts. Older members ignore the field.
+const keepFenceLevel = 7
+
 // settleFor has the openings of a group ask for no more than an LSN, for what was above
 // it is lost for good (D14), nor for all copies that were left when others were given up (R30).
-func (vs *volumes) settleFor(c *pb.SettleFor) error {
+func (vs *volumes) settleFor(c *pb.SettleFor, version uint32) error {
 	id, err := metadata.IDFromPB[block.VolumeID]("volume", c.GetVolume())
 	if err != nil {
 		return err
@@ -265,7 +268,9 @@ func (vs *volumes) settleFor(c *pb.SettleFor) error {
 	v.wentBack()
 	if g := v.group(block.PGIndex(c.GetPg())); g != nil {
 		g.reached = min(g.reached, block.LSN(c.GetLsn()))
-		g.givenUp = 0 // one more of the rest may be lost
+		if !c.GetKeepFence() || version < keepFenceLevel {
+			g.givenUp = 0 // one more of the rest may be lost
+		}
 	}
 	return nil
 }
