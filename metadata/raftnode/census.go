@@ -229,6 +229,6 @@ func (c *census) witnessedLocked(s *state.State) (ended bool, waits string) {
 	if len(active) == 0 {
 		return true, ""
 	}
-	waits = fmt.Sprintf("%d of %d segment daemons have called, %d must: start them", called, len(active), (len(active)+1)/2)
+	waits = "start the segment daemons: " + witnessesWanted(called, len(active))
 	return enoughWitnesses(active) && time.Since(c.mu.news) >= censusQuiet, waits
 }

@@ -46,7 +46,6 @@ type door struct {
 		recollection
 		floor  metadata.Position // the highest that anybody has seen agreed
 		source string            // who has told it
-		called int               // how many of nodes have called
 		// helped: a leader has brought this member up to date, or it leads.
 		helped bool
 		// guide is the term of the leader that calls, and how long its log was when
@@ -89,6 +88,11 @@ func enoughWitnesses(all []*witness) bool {
 		mostInZone = max(mostInZone, silent[w.zone])
 	}
 	return 2*missing <= len(all) || len(called) >= 2 && missing-mostInZone <= 1
+}
+
+// witnessesWanted explains enoughWitnesses to an operator.
+func witnessesWanted(called, all int) string {
+	return fmt.Sprintf("%d of %d have called, %d must (fewer if the rest are in one lost zone)", called, all, (all+1)/2)
 }
 
 type colleague struct {
@@ -159,12 +163,12 @@ func (d *door) silentLocked(end metadata.Position) string {
 		}
 	}
 	slices.Sort(nodes)
+	wanted := witnessesWanted(len(d.mu.nodes)-len(nodes), len(d.mu.nodes))
 	const namedMax = 3
 	if len(nodes) > namedMax {
 		nodes = append(nodes[:namedMax:namedMax], fmt.Sprintf("%d more", len(nodes)-namedMax))
 	}
-	why := fmt.Sprintf("it waits for segment daemons, to hear whether this folder is the newest: %d of %d have called, %d must; start %s",
-		d.mu.called, len(d.mu.nodes), (len(d.mu.nodes)+1)/2, strings.Join(nodes, ", "))
+	why := fmt.Sprintf("it waits for segment daemons, to hear whether this folder is the newest: %s; start %s", wanted, strings.Join(nodes, ", "))
 	if len(silent) > 0 {
 		why += ", or the other members: " + strings.Join(silent, ", ")
 	}
@@ -186,9 +190,8 @@ func (d *door) hear(seen metadata.Position, disk block.DiskID, from string) {
 			d.mu.source = "node " + string(w.id)
 		}
 	}
-	if w != nil && !w.called {
+	if w != nil {
 		w.called = true
-		d.mu.called++
 	}
 	d.wake()
 }

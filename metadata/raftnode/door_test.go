@@ -54,7 +54,7 @@ func TestD8NoVoteBeforeHalfOfTheDaemonsHaveCalled(t *testing.T) {
 	w := newWorld(4, 2)
 	high := position(9, 99)
 	w.want(t, high, false, "at the start")
-	if why := w.shut(high); !strings.Contains(why, "0 of 4 have called, 2 must; start n0, n1, n2, 1 more, or the other members: m2, m3") {
+	if why := w.shut(high); !strings.Contains(why, "0 of 4 have called, 2 must (fewer if the rest are in one lost zone); start n0, n1, n2, 1 more, or the other members: m2, m3") {
 		t.Errorf("it says %q", why)
 	}
 	w.calls(0, position(2, 5))
