@@ -279,9 +279,9 @@ fuzz: ## each fuzz target of the tree for FUZZTIME (30s)
 	@FUZZTIME=$(FUZZTIME) scripts/fuzz
 
 .PHONY: bench
-bench: deps build ## Sextant beside nbdkit, in one run; QUICK=1 takes under 90 s; PEER=ceph: beside Ceph with six copies; BACKUP=1: writes with and without a backup; TLS=1, ENCRYPT=1 or both: all with and without certificates, an encrypted volume
+bench: deps build ## Sextant beside nbdkit, in one run; QUICK=1 takes under 90 s; PEER=ceph: beside Ceph with six copies; BEFORE=BINARY: beside another build; BACKUP=1: writes with and without a backup; TLS=1, ENCRYPT=1 or both: all with and without certificates, an encrypted volume
 	$(if $(PEER),@scripts/deps $(PEER))
-	$(GO) run ./integration/bench/cmd --sextant $(BIN)/sextant --out bench/results $(if $(QUICK),--quick) $(if $(PEER),--$(PEER)) $(if $(BACKUP),--backup) $(if $(TLS),--tls) $(if $(ENCRYPT),--encrypt)
+	$(GO) run ./integration/bench/cmd --sextant $(BIN)/sextant --out bench/results $(if $(QUICK),--quick) $(if $(PEER),--$(PEER)) $(if $(BEFORE),--before $(BEFORE)) $(if $(BACKUP),--backup) $(if $(TLS),--tls) $(if $(ENCRYPT),--encrypt)
 
 .PHONY: bench-restore
 bench-restore: ## the first read of a restored volume of 10 GiB and of 10 TiB, 30 ms a request to the store; how long a clone takes

@@ -22,6 +22,8 @@ type Config struct {
 	Sextant, URI string
 	// PeerURI is a peer that runs already; default: nbdkit is started.
 	PeerURI string
+	// Before is another build of Sextant to use as the peer.
+	Before string
 	// Ceph: RBD of a Ceph cluster is the peer, with six copies as well.
 	Ceph bool
 	// Dir gets the data of both sides in a folder that is removed after the
@@ -46,6 +48,9 @@ var (
 	quickScale = scale{1 * block.GiB, 2 * time.Second, 1, Jobs}
 	cephScale  = scale{2 * block.GiB, 5 * time.Second, 3, durable(eight)}
 )
+
+// beforeRounds is the number of rounds when two builds are compared. Their differences are small.
+const beforeRounds = 5
 
 // Result is one line of the comparison.
 type Result struct {
@@ -84,6 +89,10 @@ func Compare(ctx context.Context, c Config) (Run, error) {
 	sc := fullScale
 	if c.Ceph {
 		sc = cephScale
+	}
+	if c.Before != "" {
+		sc.jobs = durable(eight)
+		sc.rounds = beforeRounds
 	}
 	if c.Quick {
 		sc.size, sc.runtime, sc.rounds = quickScale.size, quickScale.runtime, quickScale.rounds
@@ -136,7 +145,7 @@ func startSides(ctx context.Context, c Config, dir string, size block.ByteCount)
 	case c.URI != "":
 		err = add(givenSide(c.URI, c.URI), nil)
 	case c.Sextant != "":
-		err = add(sextantSide(ctx, c.Sextant, dir, size))
+		err = add(sextantSide(ctx, "sextant", c.Sextant, dir, size))
 	default:
 		err = add(nbdkitSide(ctx, "nbdkit-too", dir, size))
 	}
@@ -144,6 +153,8 @@ func startSides(ctx context.Context, c Config, dir string, size block.ByteCount)
 	case err != nil:
 	case c.Ceph:
 		err = add(cephSide(ctx, dir, size))
+	case c.Before != "":
+		err = add(sextantSide(ctx, "before", c.Before, dir, size))
 	case c.PeerURI != "":
 		err = add(givenSide(c.PeerURI, c.PeerURI), nil)
 	default:

@@ -37,8 +37,8 @@ func givenSide(name, uri string) side {
 const volumeName = "bench"
 
 // sextantSide starts daemons as separate processes, and makes a volume.
-func sextantSide(ctx context.Context, binary, dir string, size block.ByteCount) (side, error) {
-	c, err := cluster.New(cluster.Options{Binary: binary, Dir: filepath.Join(dir, "sextant")})
+func sextantSide(ctx context.Context, name, binary, dir string, size block.ByteCount) (side, error) {
+	c, err := cluster.New(cluster.Options{Binary: binary, Dir: filepath.Join(dir, name)})
 	if err != nil {
 		return side{}, err
 	}
@@ -49,7 +49,7 @@ func sextantSide(ctx context.Context, binary, dir string, size block.ByteCount) 
 	if _, err := c.Sextant(ctx, "volume", "create", volumeName, "--size", size.String()); err != nil {
 		return side{}, errors.Join(err, stop())
 	}
-	return side{name: "sextant", disk: nbdDisk(c.URI(0, volumeName)), files: filepath.Join(dir, "sextant"), stop: stop}, nil
+	return side{name: name, disk: nbdDisk(c.URI(0, volumeName)), files: filepath.Join(dir, name), stop: stop}, nil
 }
 
 // nbdkitSide starts nbdkit on a file of zeroes that was written to disk once.

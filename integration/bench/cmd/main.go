@@ -30,6 +30,7 @@ func run(ctx context.Context) error {
 	flag.StringVar(&c.Sextant, "sextant", "", "the `binary` to start the daemons from")
 	flag.StringVar(&c.URI, "uri", "", "the NBD `URI` of a server to measure instead; its volume is overwritten")
 	flag.StringVar(&c.PeerURI, "peer-uri", "", "the NBD `URI` of a peer to measure it beside; its volume is overwritten (default: nbdkit is started)")
+	flag.StringVar(&c.Before, "before", "", "the `binary` of another build to measure it beside")
 	flag.BoolVar(&c.Ceph, "ceph", false, "measure it beside RBD of a Ceph cluster with six copies")
 	flag.StringVar(&c.Dir, "dir", ".cache/bench", "the `folder`, on a disk, for the data of both")
 	flag.BoolVar(&c.Quick, "quick", false, "1 GiB and 2 s a job instead of 4 GiB and 3 rounds of 5 s")
@@ -61,6 +62,9 @@ func run(ctx context.Context) error {
 		*name = "full"
 		if c.Ceph {
 			*name = "ceph"
+		}
+		if c.Before != "" {
+			*name = "before"
 		}
 		if c.Quick {
 			*name = "quick"
