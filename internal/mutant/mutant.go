@@ -185,6 +185,32 @@ const (
 	DeletedEarly      Mutant = "deleted-early"      // what a restore may be reading is deleted (K12)
 )
 
+// The mutants of the backup as a whole, hunted by its model test.
+const (
+	ForeignTokenIgnored     Mutant = "foreign-token-ignored"      // a cluster goes on although the store has another cluster's token (K30)
+	FollowsUnknownWriter    Mutant = "follows-unknown-writer"     // a session follows packs of a writer that the cluster never admitted (K31)
+	DigestUnchecked         Mutant = "digest-unchecked"           // a pack is chained to any pack with the right epoch and number (K31)
+	WritersForgotten        Mutant = "writers-forgotten"          // the record keeps only the last session's writer (K31)
+	LegacyOpenUnfenced      Mutant = "legacy-open-unfenced"       // an old gateway's opening does not fence the previous session (K31)
+	ReferenceByNumber       Mutant = "reference-by-number"        // a reference matches any restore point with its number (K32)
+	PinBeyondHead           Mutant = "pin-beyond-head"            // a restore point is pinned although a takeover can still cut it off (K32)
+	LateFinalAccepted       Mutant = "late-final-accepted"        // a session marks a backup final after another gateway has opened the volume (K33)
+	DetachedOwesNothing     Mutant = "detached-owes-nothing"      // the last writes of a detached volume are never uploaded (K33)
+	OriginMovesUnverified   Mutant = "origin-moves-unverified"    // an origin moves to a store that may lack its restore point (K33)
+	RenameUnpublished       Mutant = "rename-unpublished"         // a rename does not reach the store (K34)
+	GatewayClock            Mutant = "gateway-clock"              // restore points are labelled with the gateway's own clock (K35)
+	AgeFromStart            Mutant = "age-from-start"             // a state's age counts from when it began, not from when it ended (K36)
+	AgeByWallClock          Mutant = "age-by-wall-clock"          // the date that decides expiry follows a clock that jumps ahead (K36)
+	DeleteBeforeCommit      Mutant = "delete-before-commit"       // a backup's objects are deleted before the deletion is committed (K37)
+	UnpinWhileLazy          Mutant = "unpin-while-lazy"           // a clone's pin is released while the clone or its backup needs the origin (K37)
+	ExpireBeforePinsRebuilt Mutant = "expire-before-pins-rebuilt" // restore points expire before an adopted backup's pins are known (K37)
+	DamageUnreported        Mutant = "damage-unreported"          // the periodic check does not report a missing object (K38)
+	First404Believed        Mutant = "first-404-believed"         // an object counts as lost after one request did not find it (K38)
+	ResetSkipsUnplaced      Mutant = "reset-skips-unplaced"       // a reset does not zero groups that only the history has (K39)
+	FillerPasses            Mutant = "filler-passes"              // the filler for a damaged block passes its checksum (K39)
+	OneFaultStopsAll        Mutant = "one-fault-stops-all"        // one unreadable backup fails the restore of every volume (K40)
+)
+
 // The mutants of flow control and progress deadlines.
 const (
 	CloseOnQueue    Mutant = "close-on-queue"    // a full link is closed instead of holding senders back (L1)
@@ -302,6 +328,17 @@ func OfBackup() []Mutant {
 	}
 }
 
+// OfBackupModel lists the mutants that the backup's model test hunts.
+func OfBackupModel() []Mutant {
+	return []Mutant{
+		ForeignTokenIgnored, FollowsUnknownWriter, DigestUnchecked, WritersForgotten, LegacyOpenUnfenced,
+		ReferenceByNumber, PinBeyondHead, LateFinalAccepted, DetachedOwesNothing, OriginMovesUnverified,
+		RenameUnpublished, GatewayClock, AgeFromStart, AgeByWallClock, DeleteBeforeCommit,
+		UnpinWhileLazy, ExpireBeforePinsRebuilt, DamageUnreported, First404Believed, ResetSkipsUnplaced,
+		FillerPasses, OneFaultStopsAll,
+	}
+}
+
 // OfAvailability lists the mutants of the L and U rules.
 func OfAvailability() []Mutant {
 	return []Mutant{
@@ -316,5 +353,5 @@ func OfAvailability() []Mutant {
 
 // All lists the mutants.
 func All() []Mutant {
-	return slices.Concat(OfLogStore(), OfProtocol(), OfPast(), Covered(), OfMembers(), OfGateway(), OfRepair(), OfOrigin(), OfBackup(), OfAvailability())
+	return slices.Concat(OfLogStore(), OfProtocol(), OfPast(), Covered(), OfMembers(), OfGateway(), OfRepair(), OfOrigin(), OfBackup(), OfBackupModel(), OfAvailability())
 }
