@@ -25,24 +25,31 @@ type Object struct {
 	Size block.ByteCount
 }
 
-// Store keeps objects. Its errors have these kinds, whatever is behind it: Unavailable: the
-// same request may be granted later; NoSpace; NotFound; Exists; Invalid: it will not be
-// granted before a person has changed something, and the message says what. All methods may
-// be called from many goroutines.
+// ErrArchived is the cause of a Get error, of kind Invalid, when the object exists but is in an
+// archive storage class. The object is not lost: it can be read after the operator restores it.
+var ErrArchived = errors.New("the object is in an archive storage class")
+
+// Store holds objects. Its methods are safe for concurrent use. Errors have these kinds:
+//
+//   - Unavailable and NoSpace: the same request may succeed later.
+//   - NotFound: the store itself reported that the object does not exist (K41).
+//   - Exists and Corrupt: see Put and Get.
+//   - Invalid: the request will fail until the operator changes what the message names.
 type Store interface {
-	// Put stores data under a name that is new. When it returns nil the object is durable and
-	// everybody sees it. Exists: there is an object of that name. It may be the very same: an
-	// earlier Put that lost its answer can have stored it.
+	// Put stores data under a new key. When it returns nil the object is durable and visible to
+	// all readers. Exists means that the key is taken, possibly by an earlier Put of the same
+	// data whose reply was lost. Not every S3 server detects this.
 	Put(ctx context.Context, k Key, data []byte) error
-	// Get reads length bytes from offset on. Corrupt: the object has fewer.
+	// Get reads length bytes at offset. Corrupt means that the object is too short.
 	Get(ctx context.Context, k Key, offset, length block.ByteCount) ([]byte, error)
-	// List gives the objects whose keys begin with prefix and come after the key after, in
-	// the order of their keys, MaxListed at most. Fewer do not mean that there are no more:
-	// more tells.
+	// List returns one page of the objects whose keys begin with prefix and come after the key
+	// after, in order. A page has at most MaxListed objects and may be short; only more says
+	// whether others follow. It is never empty when more is true. Names that are not valid keys
+	// are left out. Most callers want All, First or Dirs.
 	List(ctx context.Context, prefix string, after Key) (found []Object, more bool, err error)
-	// Delete removes an object. One that is not there is no error.
+	// Delete removes an object. It is not an error if the object does not exist.
 	Delete(ctx context.Context, k Key) error
-	// String is the store's address, without secrets.
+	// String returns the store's address, without secrets.
 	String() string
 }
 

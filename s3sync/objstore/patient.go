@@ -55,6 +55,21 @@ func (p *patient) List(ctx context.Context, prefix string, after Key) (found []O
 	return found, more, err
 }
 
+// ListUpTo implements Lister.
+func (p *patient) ListUpTo(ctx context.Context, prefix string, after Key, limit int) (found []Object, more bool, err error) {
+	err = p.again(ctx, func() (err error) { found, more, err = listPage(ctx, p.Store, prefix, after, limit); return err })
+	if len(found) > limit {
+		found, more = found[:limit], true
+	}
+	return found, more, err
+}
+
+// ListDirs implements Lister.
+func (p *patient) ListDirs(ctx context.Context, prefix string) (dirs []string, err error) {
+	err = p.again(ctx, func() (err error) { dirs, err = Dirs(ctx, p.Store, prefix); return err })
+	return dirs, err
+}
+
 // Delete is Store's.
 func (p *patient) Delete(ctx context.Context, k Key) error {
 	return p.again(ctx, func() error { return p.Store.Delete(ctx, k) })

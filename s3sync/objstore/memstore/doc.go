@@ -1,8 +1,8 @@
-// Package memstore is an object store in memory, for tests and for the simulator.
+// Package memstore is an in-memory object store for tests and the simulator.
 //
-// It can be told to fail: before a request is carried out, or after it, when only the answer is
-// lost. It keeps nothing beyond its process.
+// Hooks inject faults: refused requests, lost replies, short pages, late listings, damaged and
+// archived objects. The store counts requests and bytes.
 //
-// Invariant: what its users see is what they see of a bucket (package objstore's tests compare
-// them). It has no goroutine.
+// Invariant: without faults it behaves like a bucket (the tests of package objstore compare
+// them). It starts no goroutines.
 package memstore
