@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/agent"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -28,7 +28,7 @@ func flushBackup(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 	}
 	var saved time.Time
 	err = whileOpen(ctx, c, m, v, func(a *upload.Archive) error {
-		s, err := awaitSaved(ctx, a, v.ID, 0)
+		s, err := agent.AwaitSaved(ctx, clock.Real(), a, v.ID, 0)
 		saved = s.Saved
 		return err
 	})
@@ -101,36 +101,4 @@ func whileOpen(ctx context.Context, c *cli.Context, m *metadata.Client, v metada
 	}
 	defer manager.Release(open)
 	return f(archive)
-}
-
-// awaitSaved waits until a store has all of a volume, and tells which one, and the last moment that it took for
-// that, if any. If the backup stands still for as long as patience, which is not 0, that is an error. Error kinds:
-// Unavailable; Closed: the backup has ended here; those of the store.
-func awaitSaved(ctx context.Context, a interface{ Status() []upload.Status }, id block.VolumeID, patience time.Duration) (upload.Status, error) {
-	var last upload.Status
-	for moved := time.Now(); patience == 0 || time.Since(moved) < patience; {
-		all := a.Status()
-		i := slices.IndexFunc(all, func(s upload.Status) bool { return s.Volume == id })
-		switch {
-		case i < 0 && last.Volume == id:
-			return last, block.Errorf(block.Closed, "the backup of volume %s has ended here: another gateway has the volume, or there is no backup any more", last.Name)
-		case i < 0: // it has yet to begin
-		case all[i].Err != nil && !errors.Is(all[i].Err, block.Unavailable):
-			return all[i], all[i].Err
-		case all[i].Since.IsZero() && all[i].Behind == 0:
-			return all[i], nil
-		default:
-			s := all[i]
-			if s.Waiting > 0 && s.Err == nil || s.Stored != last.Stored || s.Behind != last.Behind {
-				moved = time.Now()
-			}
-			last = s
-		}
-		select {
-		case <-ctx.Done():
-			return last, ctx.Err()
-		case <-time.After(flushEvery):
-		}
-	}
-	return last, block.Errorf(block.Unavailable, "its backup stands still for %v now; groups that are behind: %d", patience, last.Behind)
 }

@@ -119,7 +119,7 @@ func runDev(c *cli.Context) error {
 	}
 	defer g.close()
 	gatewayMetrics(d.metrics, g)
-	d.alsoTell(g.watch.told)
+	d.alsoTell(g.agent.Trouble)
 	metadataMetrics(d.metrics, n)
 	d.wellIf(func() error { return devHealth(n, segments) })
 	d.announce("nbd", g.addr(), "socket", socket, "metadata", n.Addr(), "volume", c.String("volume"), "console", page)

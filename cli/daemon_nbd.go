@@ -15,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/agent"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/descriptors"
@@ -73,7 +74,7 @@ func runNBD(c *cli.Context) error {
 	}
 	defer g.close()
 	gatewayMetrics(d.metrics, g)
-	d.alsoTell(g.watch.told)
+	d.alsoTell(g.agent.Trouble)
 	secrets.metrics(d.metrics)
 	secrets.follow(c.Context, d.log, g.server)
 	d.announce("listen", g.addr(), "socket", c.String("socket"))
@@ -93,7 +94,7 @@ type gatewayConfig struct {
 type gateway struct {
 	pool      *volume.Pool
 	archive   *upload.Archive
-	watch     *backupWatch
+	agent     *agent.Agent
 	manager   *volume.Manager
 	server    *nbd.Server
 	reporter  gatewayReporter
@@ -137,12 +138,8 @@ func startGateway(ctx context.Context, log *slog.Logger, client *metadata.Client
 		g.close()
 		return nil, err
 	}
-	go ageDaily(ctx, client, plan, log)
 	go closeFormer(ctx, client, g.manager, described, log)
-	found := newSavedEpochs(len(cfg.keys) > 0)
-	go (&tender{m: client, plan: plan, cluster: info.Cluster, manager: g.manager, archive: g.archive, log: log, seen: found, turns: newTurns()}).run(ctx)
-	g.watch = &backupWatch{m: client, plan: plan, cluster: info.Cluster, archive: g.archive, seen: found, log: log, lists: savedLists{volume: client.Volume}, as: metadata.BackupTrouble{Gateway: name, Description: described}}
-	go g.watch.run(ctx)
+	g.startAgent(client, info.Cluster, name, described, plan, len(cfg.keys) > 0, log)
 	check := &keyCheck{keys: ring, gateway: name, client: client, clock: clock.Real()}
 	open := cfg.tls.openByDefault(g.listeners)
 	if open {
@@ -241,6 +238,9 @@ func (g *gateway) close() {
 		}
 		cancel()
 		_ = g.server.Close()
+	}
+	if g.agent != nil {
+		g.agent.Close()
 	}
 	g.manager.Close()
 	g.reporter.stop()

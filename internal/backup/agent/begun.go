@@ -1,4 +1,4 @@
-package cli
+package agent
 
 import (
 	"context"
@@ -17,12 +17,15 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
 )
 
+// beginner is the part of the metadata service that records where a backup has begun.
+type beginner interface {
+	ClusterInfo(ctx context.Context) (metadata.ClusterInfo, error)
+	BackupBegun(ctx context.Context, gateway metadata.GatewayID, folder string) error
+}
+
 // begunFolder tells the folder that has the cluster's backup from an empty one, over which nothing is mounted (K25).
 type begunFolder struct {
-	m interface {
-		ClusterInfo(ctx context.Context) (metadata.ClusterInfo, error)
-		BackupBegun(ctx context.Context, gateway metadata.GatewayID, folder string) error
-	}
+	m       beginner
 	gateway metadata.GatewayID // empty: a command that stores nothing
 	fstab   string             // what is to be mounted
 	cluster block.ClusterID    // the zero ID: not asked for yet
@@ -69,15 +72,13 @@ func (b *begunFolder) look(ctx context.Context, address, agreed string) error {
 	return nil
 }
 
-// lookAsCommand refuses a cluster's store as its gateways do, and makes nothing there.
-func lookAsCommand(ctx context.Context, m *metadata.Client, address string) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
-	defer cancel()
+// CheckDirectory refuses a cluster's store as its gateways do, and makes nothing there.
+func CheckDirectory(ctx context.Context, m Settings, address string) error {
 	all, err := m.Settings(ctx)
 	if err != nil {
 		return err
 	}
-	return (&begunFolder{m: m}).look(ctx, address, settingOf(all, setting.BackupBegun.Name).Text)
+	return (&begunFolder{m: m}).look(ctx, address, settingText(all, setting.BackupBegun.Name))
 }
 
 // unmounted is where something is to be mounted at a folder, or above it, and nothing is; empty: nowhere.

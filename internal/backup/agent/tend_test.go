@@ -1,4 +1,4 @@
-package cli
+package agent
 
 import (
 	"slices"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
 	"github.com/sextantdisk/sextant/s3sync/upload"
@@ -46,7 +47,7 @@ func TestNewStoreLacksWhatTheOldOneHas(t *testing.T) {
 // behind it without a backup. Nor do those whose backup takes hours hold up those that lack little.
 func TestOneVolumeDoesNotHoldUpOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns, free, had := newTurns(), make(chan struct{}), atomic.Int32{}
+		turns, free, had := newTurns(clock.Real()), make(chan struct{}), atomic.Int32{}
 		ids := []block.VolumeID{{1}, {2}, {3}, {4}}
 		take := func() {
 			if had.Add(1) == 1 {
@@ -79,7 +80,7 @@ func TestOneVolumeDoesNotHoldUpOthers(t *testing.T) {
 // TestVolumeThatCannotBeReadRests: each turn reads it from the beginning.
 func TestVolumeThatCannotBeReadRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns, id := newTurns(), block.VolumeID{1}
+		turns, id := newTurns(clock.Real()), block.VolumeID{1}
 		turns.rest(id, tendRest)
 		<-time.After(tendRest - 1)
 		if !turns.has(id) {
@@ -109,7 +110,7 @@ func TestBackupThatStandsStillIsNotAwaited(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			_, err := awaitSaved(t.Context(), backupOf(func() upload.Status {
+			_, err := AwaitSaved(t.Context(), clock.Real(), backupOf(func() upload.Status {
 				s := c.s
 				if s.Volume = id; time.Since(began) < time.Hour {
 					s.Since = began

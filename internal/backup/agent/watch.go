@@ -1,4 +1,4 @@
-package cli
+package agent
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -35,19 +36,20 @@ const (
 // backupWatch finds out whether a gateway can store what it should, of volumes that are open, and of those
 // that nobody uses. It tells the metadata service if it cannot.
 type backupWatch struct {
-	m       *metadata.Client
+	m       Metadata
 	plan    func() (upload.Plan, error)
 	cluster block.ClusterID
-	archive *upload.Archive
+	archive Uploads
+	clock   clock.Clock
 	seen    *savedEpochs
 	log     *slog.Logger
 	as      metadata.BackupTrouble // who tells it
 
-	lists  savedLists
-	listed []metadata.Volume // all, as of the last list
-	closed []metadata.Volume // that may lack something in the store, as of the last list
-	until  time.Time         // when there is to be another one
-	missed bool              // the metadata service was told of volumes that the store lacks
+	publish Publisher
+	listed  []metadata.Volume // all, as of the last list
+	closed  []metadata.Volume // that may lack something in the store, as of the last list
+	until   time.Time         // when there is to be another one
+	missed  bool              // the metadata service was told of volumes that the store lacks
 
 	mu struct {
 		sync.Mutex
@@ -65,7 +67,7 @@ func (w *backupWatch) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait):
+		case <-w.clock.After(wait):
 		}
 		names, trouble, err := w.look(ctx)
 		if err != nil {
@@ -95,7 +97,7 @@ func (w *backupWatch) look(ctx context.Context) (names []string, trouble, err er
 	if plan.Store == nil && plan.Unable == nil {
 		return nil, nil, nil
 	}
-	names, all, trouble := failing(w.archive.Status(), plan.Spare)
+	names, all, trouble := failing(w.archive.Status(), plan.Spare, w.clock.Now())
 	closed, err := w.lacking(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -104,7 +106,7 @@ func (w *backupWatch) look(ctx context.Context) (names []string, trouble, err er
 		w.seen.miss(closed...)
 	}
 	if plan.Store != nil {
-		if err := w.lists.keep(ctx, plan.Store, w.cluster, w.listed); err != nil {
+		if err := w.publish(ctx, plan.Store, w.cluster, w.listed); err != nil {
 			w.log.Warn("who may use or open a volume cannot be stored with its backup", "err", err)
 		}
 	}
@@ -134,10 +136,10 @@ func (w *backupWatch) look(ctx context.Context) (names []string, trouble, err er
 }
 
 // failing are the open volumes that cannot be stored, and why. all: that holds for any other volume, too.
-func failing(open []upload.Status, spare bool) (names []string, all bool, trouble error) {
+func failing(open []upload.Status, spare bool, now time.Time) (names []string, all bool, trouble error) {
 	for _, s := range open {
 		full := spare && errors.Is(s.Err, block.NoSpace)
-		if s.Err == nil || full || s.Since.IsZero() || time.Since(s.Since) < storeFailsFor {
+		if s.Err == nil || full || s.Since.IsZero() || now.Sub(s.Since) < storeFailsFor {
 			continue
 		}
 		names = append(names, s.Name)
@@ -151,13 +153,13 @@ func failing(open []upload.Status, spare bool) (names []string, all bool, troubl
 
 // lacking are the volumes that nobody uses, and of which the store may lack something.
 func (w *backupWatch) lacking(ctx context.Context) ([]metadata.Volume, error) {
-	if time.Now().After(w.until) {
+	if w.clock.Now().After(w.until) {
 		all, err := w.m.Volumes(ctx)
 		if err != nil {
 			return nil, err
 		}
 		w.listed = slices.Clone(all)
-		w.closed, w.until = all, time.Now().Add(listLasts*time.Duration(len(all)))
+		w.closed, w.until = all, w.clock.Now().Add(listLasts*time.Duration(len(all)))
 	}
 	w.closed = slices.DeleteFunc(w.closed, func(v metadata.Volume) bool { return !w.seen.lacks(v) })
 	return w.closed, nil
@@ -165,7 +167,7 @@ func (w *backupWatch) lacking(ctx context.Context) ([]metadata.Volume, error) {
 
 // ask has the store answer.
 func (w *backupWatch) ask(ctx context.Context, v view.Volume) error {
-	ctx, cancel := context.WithTimeout(ctx, watchEvery)
+	ctx, cancel := withTimeout(ctx, w.clock, watchEvery)
 	defer cancel()
 	_, err := v.List(ctx, pack.Manifests)
 	return err
@@ -191,7 +193,7 @@ func (w *backupWatch) tell(ctx context.Context, names []string, trouble error) {
 			break
 		}
 		if since[n] = w.mu.since[n]; since[n].IsZero() {
-			since[n] = time.Now()
+			since[n] = w.clock.Now()
 		}
 	}
 	w.mu.since = since
@@ -209,7 +211,7 @@ func (w *backupWatch) tell(ctx context.Context, names []string, trouble error) {
 	t := w.as
 	t.Why, t.Volumes = why, names[:min(len(names), metadata.BackupTroubleNames)]
 	t.More = len(names) - len(t.Volumes)
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := withTimeout(ctx, w.clock, metadataTimeout)
 	defer cancel()
 	if err := w.m.NoteBackup(ctx, t); err != nil {
 		w.log.Debug("the metadata service does not hear how backups do", "err", err)
@@ -224,13 +226,6 @@ func (w *backupWatch) told() string {
 		return ""
 	}
 	return "but backups cannot be stored: " + w.mu.why
-}
-
-func (w *backupWatch) troubled() float64 {
-	if w.told() != "" {
-		return 1
-	}
-	return 0
 }
 
 // waits are the volumes that wait for the store, and since when that is known.

@@ -1,4 +1,4 @@
-package cli
+package agent
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 )
 
 // lack is what the backup of a volume lacks.
@@ -23,6 +24,8 @@ const tendAtOnce = 2
 // turns are those of volumes that nobody uses. Those that lack little do not wait for those that lack much, and one that
 // cannot be saved now does not hold up the others.
 type turns struct {
+	clock  clock.Clock
+	tasks  sync.WaitGroup
 	places map[lack]chan struct{}
 
 	mu    sync.Mutex
@@ -30,8 +33,9 @@ type turns struct {
 	rests map[block.VolumeID]time.Time // who gets none until then
 }
 
-func newTurns() *turns {
+func newTurns(c clock.Clock) *turns {
 	return &turns{
+		clock:  c,
 		places: map[lack]chan struct{}{latest: make(chan struct{}, tendAtOnce), groups: make(chan struct{}, tendAtOnce)},
 		given:  map[block.VolumeID]bool{}, rests: map[block.VolumeID]time.Time{},
 	}
@@ -41,7 +45,7 @@ func newTurns() *turns {
 func (t *turns) has(id block.VolumeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if time.Now().Before(t.rests[id]) {
+	if t.clock.Now().Before(t.rests[id]) {
 		return true
 	}
 	delete(t.rests, id)
@@ -53,7 +57,7 @@ func (t *turns) give(ctx context.Context, id block.VolumeID, lacks lack, take fu
 	t.mu.Lock()
 	t.given[id] = true
 	t.mu.Unlock()
-	go func() {
+	t.tasks.Go(func() {
 		defer func() {
 			t.mu.Lock()
 			delete(t.given, id)
@@ -65,12 +69,12 @@ func (t *turns) give(ctx context.Context, id block.VolumeID, lacks lack, take fu
 			defer func() { <-t.places[lacks] }()
 			take()
 		}
-	}()
+	})
 }
 
 // rest gives a volume no turn for a while.
 func (t *turns) rest(id block.VolumeID, d time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.rests[id] = time.Now().Add(d)
+	t.rests[id] = t.clock.Now().Add(d)
 }

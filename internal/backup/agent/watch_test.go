@@ -1,4 +1,4 @@
-package cli
+package agent
 
 import (
 	"errors"
@@ -25,7 +25,7 @@ func TestTroubleOfOneVolume(t *testing.T) {
 		{[]upload.Status{own, away, own}, []string{"own", "away", "own"}, away.Err, true},
 		{[]upload.Status{{Name: "soon", Since: time.Now(), Err: away.Err}}, nil, nil, false},
 	} {
-		if names, all, why := failing(x.open, false); !slices.Equal(names, x.names) || !errors.Is(why, x.why) || all != x.all {
+		if names, all, why := failing(x.open, false, time.Now()); !slices.Equal(names, x.names) || !errors.Is(why, x.why) || all != x.all {
 			t.Errorf("%+v: %v, %v, %v", x.open, names, why, all)
 		}
 	}

@@ -1,18 +1,17 @@
-package cli
+package agent
 
 import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/upload"
 	"github.com/sextantdisk/sextant/s3sync/view"
-	"github.com/sextantdisk/sextant/volume"
 )
 
 // A volume is backed up by the gateway that has it. What nobody uses would have no backup if it was written
@@ -32,11 +31,13 @@ const (
 
 // tender is a gateway that sees to volumes that nobody uses.
 type tender struct {
-	m       *metadata.Client
+	m       Metadata
 	plan    func() (upload.Plan, error)
 	cluster block.ClusterID
-	manager *volume.Manager
-	archive *upload.Archive
+	manager Volumes
+	clock   clock.Clock
+	rand    *random
+	archive Uploads
 	log     *slog.Logger
 	seen    *savedEpochs
 	turns   *turns
@@ -48,7 +49,7 @@ func (t *tender) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-t.seen.moved:
-		case <-time.After(tendEvery/2 + rand.N(tendEvery)): // gateways do not all come at once
+		case <-t.clock.After(tendEvery/2 + t.rand.duration(tendEvery)): // gateways do not all come at once
 		}
 		if err := t.look(ctx); err != nil {
 			t.tell(ctx, err)
@@ -72,7 +73,7 @@ func (t *tender) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // gateways do not all begin with the same one
+	t.rand.shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // gateways do not all begin with the same one
 	for _, v := range all {
 		if t.turns.has(v.ID) {
 			continue
@@ -84,7 +85,7 @@ func (t *tender) look(ctx context.Context) error {
 		if lacks == nothing {
 			continue
 		}
-		asked := time.Now()
+		asked := t.clock.Now()
 		t.turns.give(ctx, v.ID, lacks, func() {
 			if err := t.turn(ctx, v, lacks, asked); err != nil {
 				t.tell(ctx, block.Wrap(block.KindOf(err), err, "volume %s", v.Name))
@@ -97,7 +98,7 @@ func (t *tender) look(ctx context.Context) error {
 // turn saves a volume that lacked something when the store was asked. Since then another gateway may have saved it, or
 // the cluster has another store.
 func (t *tender) turn(ctx context.Context, v metadata.Volume, lacked lack, asked time.Time) error {
-	if time.Since(asked) > tendEvery {
+	if t.clock.Now().Sub(asked) > tendEvery {
 		plan, err := t.plan()
 		if err != nil || plan.Store == nil {
 			return err
@@ -140,23 +141,23 @@ func (t *tender) lacks(ctx context.Context, plan upload.Plan, v metadata.Volume)
 
 // save opens a volume until its backup has everything, or stands still, or a client wants the volume elsewhere.
 func (t *tender) save(ctx context.Context, v metadata.Volume) error {
-	ctx, cancel := context.WithTimeout(ctx, tendWithin)
+	ctx, cancel := withTimeout(ctx, t.clock, tendWithin)
 	defer cancel()
-	open, err := t.manager.AcquireUnattended(ctx, v.ID, v.Name)
+	epoch, release, err := t.manager.Open(ctx, v.ID, v.Name)
 	if err != nil {
 		return err
 	}
-	defer t.manager.Release(open)
+	defer release()
 	t.log.Info("a volume that nobody uses is opened, for its backup lacks something", "volume", v.Name)
 	t.archive.Hurry(v.ID, true) // others wait for their turn
 	defer t.archive.Hurry(v.ID, false)
-	saved, err := awaitSaved(ctx, t.archive, v.ID, tendStill)
+	saved, err := AwaitSaved(ctx, t.clock, t.archive, v.ID, tendStill)
 	if err != nil {
 		if saved.Behind > 0 && saved.Err == nil {
 			t.turns.rest(v.ID, tendRest)
 		}
 		return err
 	}
-	t.seen.note(saved.Store, v.ID, open.Epoch())
+	t.seen.note(saved.Store, v.ID, epoch)
 	return nil
 }

@@ -1,0 +1,116 @@
+package agent
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/setting"
+	"github.com/sextantdisk/sextant/s3sync/keep"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
+	"github.com/sextantdisk/sextant/s3sync/upload"
+)
+
+// StoreOpener opens the store at an address.
+type StoreOpener func(ctx context.Context, address string) (objstore.Store, error)
+
+// Settings is the part of the metadata service that says where the backup goes.
+type Settings interface {
+	beginner
+	Settings(ctx context.Context) ([]metadata.SettingInForce, error)
+}
+
+// settingText returns the value of a text setting, or "" if there is none.
+func settingText(all []metadata.SettingInForce, name string) string {
+	for _, s := range all {
+		if s.Name == name {
+			return s.Text
+		}
+	}
+	return ""
+}
+
+// NewPlan reads out of the cluster's settings where volumes are backed up to, and how. A store that cannot
+// be used is tried anew each time, for somebody may have written its keys to a file. What it gives can be called from
+// many goroutines. gateway is who will store something, or empty.
+func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.GatewayID) func() (upload.Plan, error) {
+	var opened sync.Mutex
+	var at, was string // the store's address, and what was agreed
+	var store objstore.Store
+	begun := &begunFolder{m: m, gateway: gateway, fstab: "/etc/fstab"}
+	return func() (upload.Plan, error) {
+		ctx, cancel := withTimeout(context.Background(), c, metadataTimeout)
+		defer cancel()
+		all, err := m.Settings(ctx)
+		if err != nil {
+			return upload.Plan{}, err
+		}
+		p, address, agreed := upload.Plan{}, "", ""
+		for _, s := range all {
+			d := time.Duration(s.Value) * time.Second
+			switch s.Name {
+			case setting.Backup.Name:
+				address = s.Text
+			case setting.BackupBegun.Name:
+				agreed = s.Text
+			case setting.BackupEvery.Name:
+				p.Every = d
+			case setting.KeepSeconds.Name:
+				p.Keep.All = d
+			case setting.KeepDays.Name:
+				p.Keep.Days = d
+			case setting.KeepWeeks.Name:
+				p.Keep.Weeks = d
+			}
+		}
+		opened.Lock()
+		defer opened.Unlock()
+		if address != at {
+			at, store, was = address, nil, ""
+		}
+		if address != "" && (store == nil || agreed != address) {
+			p.Unable = begun.look(ctx, address, agreed)
+		}
+		if address != "" && store == nil && p.Unable == nil {
+			if store, p.Unable = open(ctx, address); p.Unable != nil {
+				store = nil
+			}
+		}
+		if folder, ok := store.(*dir.Store); ok && agreed != was { // else it counts what the store has seen
+			folder.Expect(begun.cluster.String(), agreed == address)
+		}
+		was = agreed
+		if p.Store = store; store != nil {
+			spare(&p)
+		}
+		return p, nil
+	}
+}
+
+// spareKept is how long a store that takes only what its disk has to spare keeps each second. When
+// it is half full that gets less: the oldest goes first.
+const spareKept = time.Hour
+
+// spare bounds what such a store keeps.
+func spare(p *upload.Plan) {
+	s, ok := p.Store.(*dir.Spare)
+	if !ok {
+		return
+	}
+	p.Spare, p.Keep = true, keep.Policy{All: spareKept}
+	limit, used, err := s.Room()
+	if err != nil || limit == 0 {
+		return // whoever stores something will say so
+	}
+	p.Waits = max(limit/8, 16*block.MiB)
+	switch {
+	case used > limit/8*5:
+		p.Keep.All = time.Minute
+	case used > limit/2:
+		p.Keep.All = 10 * time.Minute
+	}
+}
