@@ -221,6 +221,9 @@ var table = map[string]place{
 		why: "clusters that are looked at, and do not exist"},
 
 	// Level 3: running it.
+	"internal/backup/agent": {level: 3, may: append([]string{"metadata", "metadata/setting", "s3sync/keep", "s3sync/objstore", "s3sync/objstore/dir", "s3sync/pack", "s3sync/upload", "s3sync/view"}, nouns...),
+		third: []string{unixPath}, noClock: true,
+		why: "a gateway's backup work reaches volumes, stores and time through interfaces, so the model test can run it"},
 	"metadata/raftnode": {level: 3, may: append([]string{"internal/tunnel", "internal/descriptors", "internal/secret", "internal/takeover", "internal/trust", "internal/vfs", "metadata", "metadata/access", "metadata/metadatapb", "metadata/setting", "metadata/state", "metadata/placement", "metadata/advice", "metadata/upkeep", "metadata/steward"}, nouns...),
 		third: []string{"github.com/hashicorp/raft", "github.com/hashicorp/raft-boltdb/v2", "go.etcd.io/bbolt",
 			"github.com/hashicorp/go-hclog", "github.com/hashicorp/go-metrics", grpcPath, protobufPath, genprotoPath, zstdPath, uuidPath, syncPath, "golang.org/x/net/netutil"},
