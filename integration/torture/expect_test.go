@@ -95,6 +95,10 @@ func TestDemand(t *testing.T) {
 	hangs := func(from int) []round { return []round{{begin: at(from)}} }
 	live, strict := demand{since: zero, graceEnd: at(30)}, demand{since: zero}
 	recovering := demand{since: zero, graceEnd: at(30), recovering: true}
+	reopened := demand{since: zero, reopened: 1}
+	cut := func(s int) []round {
+		return []round{{begin: at(s), end: at(s), err: block.Errorf(block.Closed, "EOF")}}
+	}
 	for _, c := range []struct {
 		name          string
 		demand        demand
@@ -115,6 +119,10 @@ func TestDemand(t *testing.T) {
 		{"errors until it recovers", recovering, slices.Concat(fails(0, 10), works(11, 30)), 30, true, false},
 		{"an error after it has recovered", recovering, slices.Concat(works(0, 1), fails(2, 2)), 2, false, true},
 		{"nothing but errors", recovering, fails(0, 31), 31, false, true},
+		{"is disconnected", strict, slices.Concat(works(0, 1), cut(2)), 2, false, true},
+		{"is disconnected by a reopening", reopened, slices.Concat(works(0, 1), cut(2), works(3, 18)), 18, true, false},
+		{"is disconnected twice by one", reopened, slices.Concat(cut(1), works(2, 3), cut(4)), 4, false, true},
+		{"gets an error from a reopening", reopened, fails(1, 1), 1, false, true},
 		{"no grace", strict, slices.Concat(took(0, 6), works(7, 40)), 40, false, true},
 	} {
 		if met, err := c.demand.judge(c.rounds, promised, at(c.now)); met != c.met || (err != nil) != c.violated {

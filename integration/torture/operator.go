@@ -16,6 +16,8 @@ type operator struct {
 	// done are the commands that were accepted. refused has the time of the first refusal of others.
 	done    map[string]bool
 	refused map[string]time.Time
+	// reopened counts the accepted commands that reopen a volume, by its name.
+	reopened map[string]int
 }
 
 // follow runs the first advised command that applies and was not run yet, and reports whether
@@ -35,6 +37,9 @@ func (o *operator) follow(ctx context.Context, r report) (acted bool, err error)
 		t.say("advised: %s (error: %v)", command, err)
 		if err == nil {
 			o.done[command], t.changed = true, time.Now()
+			if len(args) > 2 && args[0] == "pg" && args[1] == "trust" {
+				o.reopened[args[2]]++
+			}
 			for _, d := range lost {
 				t.givenUp[d] = true
 			}

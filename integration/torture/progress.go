@@ -1,8 +1,11 @@
 package torture
 
 import (
+	"errors"
 	"fmt"
 	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
 )
 
 // limits are the times that the oracles allow.
@@ -42,13 +45,16 @@ type demand struct {
 	frozen time.Time
 	// recovering allows errors until the first success: the client had no quorum before.
 	recovering bool
+	// reopened is how often the operator has had the volume reopened (R30). Each time the client
+	// may lose its connection, but no request may be answered with an error.
+	reopened int
 }
 
 // judge checks a client's rounds against the demand. met reports that it has been working
 // steadily for long enough; an error is a violation.
 func (d demand) judge(rounds []round, l limits, now time.Time) (met bool, err error) {
 	var waiting, steady time.Time // zero: not waiting, not yet served
-	recovering := d.recovering
+	recovering, disconnects := d.recovering, d.reopened
 	for _, r := range rounds {
 		end := r.end
 		if end.IsZero() {
@@ -61,7 +67,10 @@ func (d demand) judge(rounds []round, l limits, now time.Time) (met bool, err er
 			waiting = later(r.begin, d.since)
 		}
 		if r.err != nil && !recovering {
-			return false, fmt.Errorf("failed %v into the phase: %w", end.Sub(d.since).Round(time.Second), r.err)
+			if disconnects == 0 || !errors.Is(r.err, block.Closed) {
+				return false, fmt.Errorf("failed %v into the phase: %w", end.Sub(d.since).Round(time.Second), r.err)
+			}
+			disconnects, steady, met = disconnects-1, time.Time{}, false
 		}
 		if stall := end.Sub(waiting); stall > l.stall {
 			if end.After(d.graceEnd) {

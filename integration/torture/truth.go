@@ -138,10 +138,10 @@ func (t *trial) tolerated(r report) Event {
 }
 
 // checkAdvice runs the commands that status advises. They must be accepted, must disturb no
-// client, and must end each problem that the injector knows to have a cure. It returns the
-// status afterwards.
+// client unless they announce that, and must end each problem that the injector knows to have a
+// cure. It returns the status afterwards.
 func (t *trial) checkAdvice(ctx context.Context) (report, error) {
-	op := &operator{trial: t, done: map[string]bool{}, refused: map[string]time.Time{}}
+	op := &operator{trial: t, done: map[string]bool{}, refused: map[string]time.Time{}, reopened: map[string]int{}}
 	// If dropping a dead zone would let clients write, status must name a command that does.
 	t.injected.reduces = true
 	expected := t.expectations(truth, false)
@@ -155,6 +155,7 @@ func (t *trial) checkAdvice(ctx context.Context) (report, error) {
 			return r, err
 		}
 		for i := range expected {
+			expected[i].reopened = op.reopened[expected[i].probe.volume.name]
 			if acted && expected[i].recovering {
 				expected[i].graceEnd = time.Now().Add(t.limits.grace)
 			}

@@ -96,7 +96,7 @@ func unblock(st metadata.Status, vs metadata.VolumeStatus) string {
 	if slices.ContainsFunc(nodesOf(st, r.Lost), func(n metadata.Node) bool { return n.Up }) {
 		return do + "stop their daemons, and this line will show how to continue without them"
 	}
-	return do + fmt.Sprintf("continue with the copies that are left: sextant pg trust %s --all --lost %s", name, join(r.Lost, ","))
+	return do + fmt.Sprintf("continue with the copies that are left (the volume is reopened, and its clients have to reconnect): sextant pg trust %s --all --lost %s", name, join(r.Lost, ","))
 }
 
 // blockedProblems reports a volume without a gateway that could not be opened.
