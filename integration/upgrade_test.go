@@ -4,11 +4,9 @@ package integration
 
 import (
 	"errors"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,56 +18,12 @@ import (
 // releasedCommit is the build whose daemons this one has to live with.
 const releasedCommit = "e4c845d"
 
-// building is held by the test that builds a former program.
-var building sync.Mutex
-
 func buildReleased(t *testing.T) string {
 	t.Helper()
 	return buildCommit(t, releasedCommit)
 }
 
-// buildCommit builds the program of a commit from the repository's history, once for
-// this tree, and gives its path.
-func buildCommit(t *testing.T, commit string) string {
-	t.Helper()
-	building.Lock()
-	defer building.Unlock()
-	root, err := cluster.ModuleRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(root, "bin", "sextant-"+commit)
-	if _, err := os.Stat(path); err == nil {
-		return path
-	}
-	source := t.TempDir()
-	archive := filepath.Join(source, "source.tar")
-	for _, step := range [][]string{
-		{root, "git", "archive", "-o", archive, commit},
-		{source, "tar", "-xf", archive},
-		{source, "go", "build", "-o", path + ".new", "."},
-	} {
-		cmd := exec.CommandContext(t.Context(), step[1], step[2:]...)
-		cmd.Dir = step[0]
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("building commit %s (a shallow clone lacks it: git fetch --unshallow): %q: %v\n%s", commit, step[1:], err, out)
-		}
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
-// install puts a program in the place of the one that daemons are started from, as a
-// package does: those that run keep theirs.
-func install(t *testing.T, program, at string) {
-	t.Helper()
-	text, err := os.ReadFile(program)
-	if err := errors.Join(err, os.WriteFile(at+".new", text, 0o755), os.Rename(at+".new", at)); err != nil {
-		t.Fatal(err)
-	}
-}
+var buildCommit, install = cluster.BuildCommit, cluster.Install
 
 // TestRollingUpgrade replaces the released build by this one, daemon by daemon, as
 // OPERATING.md says, under the load of a client that always has a gateway; then the
