@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -179,6 +180,6 @@ func pauseChanges(ctx context.Context, c *cli.Context, m *metadata.Client) error
 		did(c, "%s paused no more", names[what])
 		return nil
 	}
-	did(c, "%s paused until %s", names[what], time.Now().Add(lasts).Format("2006-01-02 15:04"))
+	did(c, "%s paused until %s", names[what], times.Format(time.Now().Add(lasts)))
 	return nil
 }

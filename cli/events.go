@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -19,15 +20,19 @@ type eventJSON struct {
 
 func eventsCommand() *cli.Command {
 	return &cli.Command{Name: "events", Usage: "show what has happened to nodes and members", Flags: adminFlags(
-		durationFlag("since", 0, "only what is not older than this, such as 12h"),
+		stringFlag("since", "0s", "only events since then: an age such as 12h, or "+times.Forms),
 	), Action: admin(nil, func(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+		since, err := times.ParseSince(c.String("since"), time.Now())
+		if err != nil {
+			return usagef(c, "--since: %v", err)
+		}
 		events, err := m.Events(ctx)
 		if err != nil {
 			return err
 		}
 		out := []eventJSON{}
 		for _, e := range events {
-			if age := c.Duration("since"); age == 0 || time.Since(e.At) <= age {
+			if !e.At.Before(since) {
 				out = append(out, eventJSON{At: e.At.Format(time.RFC3339), Subject: e.Subject, What: e.What})
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -40,7 +41,7 @@ func maintain(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 			did(c, "node %s is in maintenance no more", id)
 			return nil
 		case err == nil:
-			did(c, "node %s may be stopped until %s, for %v", id, time.Now().Add(lasts).Format("15:04"), lasts)
+			did(c, "node %s may be stopped until %s, for %v", id, times.Format(time.Now().Add(lasts)), lasts)
 			return nil
 		case !c.Bool("wait") || !errors.Is(err, block.Held):
 			return err

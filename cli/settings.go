@@ -79,6 +79,19 @@ func storable(name, value string) (string, error) {
 	return at.String(), err
 }
 
+// withUnit spells out the unit of a retention setting, because members of earlier releases take a
+// bare number for seconds.
+func withUnit(name, value string) (string, error) {
+	if !slices.Contains([]string{setting.KeepDays.Name, setting.KeepWeeks.Name, setting.KeepDeleted.Name}, name) {
+		return value, nil
+	}
+	change, err := setting.Read(name, value)
+	if err != nil || change.Standard {
+		return value, err
+	}
+	return change.Setting.Unit.Text(change.Value), nil
+}
+
 // setSettings changes settings: all that are given, or none.
 func setSettings(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	before, err := m.Settings(ctx)
@@ -96,6 +109,9 @@ func setSettings(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 			return usagef(c, "%s has no value: write %s=VALUE, or %s=default", name, name, name)
 		}
 		if value, err = storable(name, value); err != nil {
+			return usagef(c, "%v", err)
+		}
+		if value, err = withUnit(name, value); err != nil {
 			return usagef(c, "%v", err)
 		}
 		changes = append(changes, metadata.SettingText{Name: name, Value: value})

@@ -183,7 +183,7 @@ func (k *view) restorePage(query url.Values) any {
 	}
 	p.All = Span{past.Moments[0], past.Moments[p.Moments-1]}
 	if strings.TrimSpace(p.Asked) != "" {
-		p.find(k, past, zoneOf(query))
+		p.find(k, past, query.Get("zone"))
 	}
 	if v := k.volumeOf(&k.Status.Volumes[i]); v.Late && p.Later == "" {
 		p.Behind = v.Saved
@@ -202,9 +202,10 @@ func (k *view) restorePage(query url.Values) any {
 	return p
 }
 
-// find chooses the second that somebody has typed, or says why there is none.
-func (p *restorePage) find(k *view, past *Past, zone *time.Location) {
-	at, err := times.Parse(p.Asked, k.Told.In(zone))
+// find chooses the second that somebody has typed, or says why there is none. The page's script
+// sends the browser's zone; without the script the page shows UTC, and zone is empty.
+func (p *restorePage) find(k *view, past *Past, zone string) {
+	at, err := times.ParseIn(p.Asked, k.Told, zone)
 	switch {
 	case err != nil:
 		p.Not = err.Error() + "."
@@ -237,7 +238,7 @@ func Pinned(known *Known, at *url.URL, now time.Time) string {
 	if _, err := time.Parse(time.RFC3339, text); err == nil || text == "" || at.Path != "/restore" {
 		return ""
 	}
-	second, err := times.Parse(text, now.In(zoneOf(query)))
+	second, err := times.ParseIn(text, now, query.Get("zone"))
 	if err != nil || second.After(now.Add(yetToCome)) {
 		return ""
 	}

@@ -20,6 +20,9 @@ type Setting struct {
 	// Off: it may also be 0, which turns off what it is about.
 	Off     bool
 	Meaning string
+
+	retention bool   // a value that is too small loses data, so a number without a unit is not taken for seconds
+	bareUnit  string // the unit of such a number; if empty, it is refused
 }
 
 // All are the settings in the order of the table.
@@ -51,7 +54,7 @@ func Read(name, text string) (Change, error) {
 	if strings.EqualFold(strings.TrimSpace(text), standardWord) {
 		return Change{Setting: s, Value: s.Standard, Standard: true}, nil
 	}
-	v, err := s.Unit.parse(text)
+	v, err := s.parse(text)
 	switch {
 	case err != nil:
 		return Change{}, block.Wrap(block.Invalid, err, "%s", name)
@@ -60,6 +63,19 @@ func Read(name, text string) (Change, error) {
 		return Change{}, block.Errorf(block.Invalid, "%s is %s to %s, not %s", name, s.Unit.Text(s.Least), s.Unit.Text(s.Most), s.Unit.Text(v))
 	}
 	return Change{Setting: s, Value: v}, nil
+}
+
+// parse parses a value of s. Error kind: Invalid.
+func (s *Setting) parse(text string) (Value, error) {
+	text = strings.TrimSpace(text)
+	v, err := s.Unit.parse(text)
+	switch bare := text != "" && strings.Trim(text, "0123456789.") == ""; {
+	case !s.retention || !bare || err == nil && v == 0:
+		return v, err
+	case s.bareUnit == "":
+		return 0, block.Errorf(block.Invalid, "%s has no unit: write %sd for days, or %sh for hours", text, text, text)
+	}
+	return s.Unit.parse(text + s.bareUnit)
 }
 
 func names() (list []string) {

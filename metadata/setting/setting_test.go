@@ -45,6 +45,10 @@ func TestRead(t *testing.T) {
 		"place-up-to":  {"80%": 80, "80": 80, " 80 % ": 80},
 		"lost-after":   {"20m": 1200, "2h": 7200, "1h30": 5400, "90": 90, "1 day": 86400},
 		"keep-events":  {"1000": 1000},
+		"keep-seconds": {"90": 90, "2d": 2 * 86400},
+		"keep-days":    {"60": 60 * 86400, " 1.5 ": 36 * 3600, "2w": 14 * 86400, "0": 0},
+		"keep-weeks":   {"12": 84 * 86400, "180d": 180 * 86400},
+		"keep-deleted": {"0": 0, "12h": 12 * 3600},
 		"repair-after": {"10m": 600, "off": 0, "Off": 0, "0": 0, "5s": 5},
 		"repair-rate":  {"200MiB": 200 << 20, "200MiB/s": 200 << 20, "1g": 1 << 30},
 	} {
@@ -71,6 +75,8 @@ func TestRead(t *testing.T) {
 		{"place-up-to", "81%", block.Invalid, "place-up-to is 10% to 80%, not 81%"},
 		{"repair-after", "4s", block.Invalid, "repair-after is 5s to 30d, not 4s"},
 		{"repair-rate", "1MiB", block.Invalid, "repair-rate is 16MiB to 2GiB, not 1MiB"},
+		{"keep-deleted", "7", block.Invalid, "keep-deleted: 7 has no unit: write 7d"},
+		{"keep-days", "86400", block.Invalid, "keep-days is 0s to 3650d, not 86400d"},
 		{"keep-events", "", block.Invalid, "give one such as 4096"},
 		{"keep-events", "99999999999999999999", block.Invalid, "no whole number"},
 	} {

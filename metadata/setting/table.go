@@ -17,16 +17,22 @@ var (
 
 	RepairRate  = add("repair-rate", Bytes, 2<<30, 16<<20, 2<<30, "copied in a second by each daemon")
 	BackupEvery = add("backup-every", Seconds, 5, 1, 60*minute, "how old gets what was written, before the backup has it")
-	KeepSeconds = add("keep-seconds", Seconds, 7*day, minute, 3650*day, "for which the backup has each second")
-	KeepDays    = add("keep-days", Seconds, 30*day, 0, 3650*day, "for which it has the end of each day")
-	KeepWeeks   = add("keep-weeks", Seconds, 90*day, 0, 3650*day, "for which it has the end of each week")
-	KeepDeleted = add("keep-deleted", Seconds, 7*day, 0, 365*day, "for which deleted volumes can be had back")
+	KeepSeconds = retention("s", add("keep-seconds", Seconds, 7*day, minute, 3650*day, "for which the backup has each second"))
+	KeepDays    = retention("d", add("keep-days", Seconds, 30*day, 0, 3650*day, "for which it has the end of each day"))
+	KeepWeeks   = retention("w", add("keep-weeks", Seconds, 90*day, 0, 3650*day, "for which it has the end of each week"))
+	KeepDeleted = retention("", add("keep-deleted", Seconds, 7*day, 0, 365*day, "for which deleted volumes can be had back"))
 	KeepEvents  = add("keep-events", Count, 4096, 100, 16384, "events that are remembered")
 )
 
 // orOff has a setting be 0, too, whatever its range.
 func orOff(s *Setting) *Setting {
 	s.Off = true
+	return s
+}
+
+// retention marks a setting that says how long data is kept. bareUnit is the unit that its name implies, if any.
+func retention(bareUnit string, s *Setting) *Setting {
+	s.retention, s.bareUnit = true, bareUnit
 	return s
 }
 
