@@ -51,7 +51,8 @@ type Builder struct {
 	// untried are chunks that are not compressed, because the last ones did not shrink; dense is how many
 	// that were the last time.
 	untried, dense int
-	encrypted      bool // something in the pack is
+	encrypted      bool   // something in the pack is
+	digest         Digest // of the last pack
 }
 
 // denseMax bounds untried.
@@ -160,6 +161,9 @@ func (b *Builder) put(p []byte) place {
 	return at
 }
 
+// Digest returns the digest of the pack that End last returned.
+func (b *Builder) Digest() Digest { return b.digest }
+
 // End gives the finished pack. Its bytes are the caller's. Error kind: Invalid.
 func (b *Builder) End(i Info) ([]byte, error) {
 	i.Parts, i.firstMoment = b.parts, b.first
@@ -170,6 +174,7 @@ func (b *Builder) End(i Info) ([]byte, error) {
 	if block.ByteCount(len(plain)) > MaxInfo {
 		return nil, block.Errorf(block.Invalid, "what the pack tells of itself takes %d bytes", len(plain))
 	}
+	b.digest = digestOf(plain)
 	v := uint32(version)
 	if b.encrypted || len(i.Keys) > 0 {
 		v = encryptedVersion

@@ -1,7 +1,10 @@
 package pack
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
+	"math"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -27,6 +30,15 @@ type Name struct {
 // String prints "epoch.number".
 func (n Name) String() string { return fmt.Sprintf("%d.%d", n.Epoch, n.Number) }
 
+// Digest identifies a pack's contents, and through FollowsDigest those of its predecessors (K31).
+// It is the first eight bytes of the SHA-256 of the encoded Info. 0 means unknown.
+type Digest uint64
+
+func digestOf(info []byte) Digest {
+	sum := sha256.Sum256(info)
+	return max(1, Digest(binary.LittleEndian.Uint64(sum[:])))
+}
+
 // MomentNumber counts the moments of a volume, from 1.
 type MomentNumber = block.MomentNumber
 
@@ -41,6 +53,17 @@ type Moment struct {
 	Unreachable []block.PGIndex // groups that it lacks
 	// Origin has the blocks that no pack of the volume has; nil: they are zeroes.
 	Origin *Origin
+	// Clock is the clock's reading if Time was raised above it to keep times rising (K5), and
+	// zero otherwise.
+	Clock time.Time
+}
+
+// Taken returns what the clock read when the restore point was taken. Lookups by time use it (K35).
+func (m *Moment) Taken() time.Time {
+	if m.Clock.IsZero() {
+		return m.Time
+	}
+	return m.Clock
 }
 
 // Origin is a moment of another volume in the same store.
@@ -48,6 +71,34 @@ type Origin struct {
 	Cluster block.ClusterID
 	Volume  block.VolumeID
 	Moment  MomentNumber
+	// Time and LSN are those of the restore point (K32). Each is zero if unknown.
+	Time time.Time
+	LSN  block.LSN
+}
+
+func (o *Origin) toPB() *packpb.Origin {
+	return &packpb.Origin{Cluster: o.Cluster[:], Volume: o.Volume[:], Moment: uint64(o.Moment), UnixNano: toNano(o.Time), Lsn: uint64(o.LSN)}
+}
+
+func originFrom(p *packpb.Origin) (o Origin, ok bool) {
+	o = Origin{Moment: MomentNumber(p.GetMoment()), Time: fromNano(p.GetUnixNano()), LSN: block.LSN(p.GetLsn())}
+	ok = copy(o.Cluster[:], p.GetCluster()) == len(o.Cluster) && copy(o.Volume[:], p.GetVolume()) == len(o.Volume)
+	return o, ok
+}
+
+// toNano encodes an optional time. The zero time becomes 0.
+func toNano(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixNano()
+}
+
+func fromNano(n int64) time.Time {
+	if n == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, n)
 }
 
 // Position is how far the packs up to one have a group.
@@ -90,6 +141,15 @@ type Info struct {
 	Parts        []Part // by group; Builder fills them in
 	// Keys are those of an encrypted volume, wrapped: without them the store alone would restore nothing.
 	Keys []byte
+	// FollowsDigest is the digest of the pack Follows.
+	FollowsDigest Digest
+	// Stored is a number up to which all packs of this epoch and writer were stored when this
+	// pack was built. If one of them is missing, it was lost (K31).
+	Stored Number
+	// PointsBefore is the number of complete restore points in the earlier packs of this epoch
+	// and writer. It is valid only if Counted is set.
+	PointsBefore int
+	Counted      bool
 
 	firstMoment MomentNumber
 }
@@ -126,14 +186,18 @@ func (i *Info) encode() ([]byte, error) {
 	m := &packpb.Info{
 		Cluster: i.Cluster[:], Volume: i.Volume[:], VolumeName: i.VolumeName, Name: i.Name.toPB(), Follows: i.Follows.toPB(),
 		GroupSize: uint64(i.GroupSize), FirstMoment: uint64(i.firstMoment), AllPositions: i.AllPositions, Keys: i.Keys,
+		FollowsDigest: uint64(i.FollowsDigest), Stored: uint64(i.Stored),
+	}
+	if i.Counted {
+		m.PointsBefore = proto.Uint64(uint64(i.PointsBefore))
 	}
 	for _, x := range i.Moments {
-		at := &packpb.Moment{Number: uint64(x.Number), UnixNano: x.Time.UnixNano(), Lsn: uint64(x.LSN), VolumeSize: uint64(x.Size), Lacks: x.Lacks}
+		at := &packpb.Moment{Number: uint64(x.Number), UnixNano: x.Time.UnixNano(), Lsn: uint64(x.LSN), VolumeSize: uint64(x.Size), Lacks: x.Lacks, ClockUnixNano: toNano(x.Clock)}
 		for _, g := range x.Unreachable {
 			at.Unreachable = append(at.Unreachable, uint32(g))
 		}
 		if o := x.Origin; o != nil {
-			at.Origin = &packpb.Origin{Cluster: o.Cluster[:], Volume: o.Volume[:], Moment: uint64(o.Moment)}
+			at.Origin = o.toPB()
 		}
 		m.Moments = append(m.Moments, at)
 	}
@@ -159,6 +223,8 @@ func decodeInfo(b []byte) (*Info, error) {
 	i := &Info{
 		VolumeName: m.GetVolumeName(), Name: nameFrom(m.GetName()), Follows: nameFrom(m.GetFollows()),
 		GroupSize: block.ByteCount(m.GetGroupSize()), firstMoment: MomentNumber(m.GetFirstMoment()), AllPositions: m.GetAllPositions(), Keys: m.GetKeys(),
+		FollowsDigest: Digest(m.GetFollowsDigest()), Stored: Number(m.GetStored()),
+		PointsBefore: int(min(m.GetPointsBefore(), math.MaxInt32)), Counted: m.PointsBefore != nil,
 	}
 	if copy(i.Cluster[:], m.GetCluster()) != len(i.Cluster) || copy(i.Volume[:], m.GetVolume()) != len(i.Volume) || i.Name == (Name{}) {
 		return nil, block.Errorf(block.Corrupt, "the pack does not tell which one it is")
@@ -169,16 +235,17 @@ func decodeInfo(b []byte) (*Info, error) {
 	for _, x := range m.GetMoments() {
 		at := Moment{
 			Number: MomentNumber(x.GetNumber()), Time: time.Unix(0, x.GetUnixNano()), LSN: block.LSN(x.GetLsn()),
-			Size: block.ByteCount(x.GetVolumeSize()), Lacks: x.GetLacks(),
+			Size: block.ByteCount(x.GetVolumeSize()), Lacks: x.GetLacks(), Clock: fromNano(x.GetClockUnixNano()),
 		}
 		for _, g := range x.GetUnreachable() {
 			at.Unreachable = append(at.Unreachable, block.PGIndex(g))
 		}
-		if o := x.GetOrigin(); o != nil {
-			at.Origin = &Origin{Moment: MomentNumber(o.GetMoment())}
-			if copy(at.Origin.Cluster[:], o.GetCluster()) != len(at.Origin.Cluster) || copy(at.Origin.Volume[:], o.GetVolume()) != len(at.Origin.Volume) {
+		if x.GetOrigin() != nil {
+			o, ok := originFrom(x.GetOrigin())
+			if !ok {
 				return nil, block.Errorf(block.Corrupt, "moment %d does not tell which volume it was made from", at.Number)
 			}
+			at.Origin = &o
 		}
 		i.Moments = append(i.Moments, at)
 	}

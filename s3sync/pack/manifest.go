@@ -2,6 +2,7 @@ package pack
 
 import (
 	"encoding/binary"
+	"math"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -26,13 +27,63 @@ type Manifest struct {
 	Condemned  []Condemned
 	// Lost are the times of moments behind which the store has lost some, up to the next one that there is.
 	Lost []time.Time
+	// LogDigest is the digest of the pack Log. Set the two together.
+	LogDigest Digest
+	Gaps      []Gap
 }
+
+// Gap marks the restore points with numbers strictly between After and Before as written by
+// another cluster (K39). They are not states of this cluster's volume.
+type Gap struct{ After, Before MomentNumber }
+
+// Contains reports whether restore point n lies inside the gap.
+func (g Gap) Contains(n MomentNumber) bool { return g.After < n && n < g.Before }
 
 // Merged is packs that a merge has made of others.
 type Merged struct {
 	Level       int
 	First, Last MomentNumber
 	Files       []File
+	Points      *Points // nil if an older program wrote the manifest
+}
+
+// Points summarizes the complete restore points that a run keeps.
+type Points struct {
+	Count               int
+	First, Last         MomentNumber
+	FirstTime, LastTime time.Time // their stored times
+	MinTime, MaxTime    time.Time // the range of Moment.Taken
+	Origins             []Origin  // distinct
+	FirstEpoch          block.VolumeEpoch
+}
+
+func (p *Points) toPB() *packpb.Points {
+	if p == nil {
+		return nil
+	}
+	x := &packpb.Points{
+		Count: uint64(p.Count), First: uint64(p.First), Last: uint64(p.Last), FirstEpoch: uint32(p.FirstEpoch),
+		FirstUnixNano: toNano(p.FirstTime), LastUnixNano: toNano(p.LastTime), MinUnixNano: toNano(p.MinTime), MaxUnixNano: toNano(p.MaxTime),
+	}
+	for i := range p.Origins {
+		x.Origins = append(x.Origins, p.Origins[i].toPB())
+	}
+	return x
+}
+
+func pointsFrom(x *packpb.Points) (*Points, error) {
+	p := &Points{
+		Count: int(min(x.GetCount(), math.MaxInt32)), First: MomentNumber(x.GetFirst()), Last: MomentNumber(x.GetLast()), FirstEpoch: block.VolumeEpoch(x.GetFirstEpoch()),
+		FirstTime: fromNano(x.GetFirstUnixNano()), LastTime: fromNano(x.GetLastUnixNano()), MinTime: fromNano(x.GetMinUnixNano()), MaxTime: fromNano(x.GetMaxUnixNano()),
+	}
+	for _, encoded := range x.GetOrigins() {
+		o, ok := originFrom(encoded)
+		if !ok {
+			return nil, block.Errorf(block.Corrupt, "the manifest has a run with an invalid origin")
+		}
+		p.Origins = append(p.Origins, o)
+	}
+	return p, nil
 }
 
 // File is one pack of a run.
@@ -62,10 +113,13 @@ const (
 func (m *Manifest) Encode() ([]byte, error) {
 	p := &packpb.Manifest{
 		Cluster: m.Cluster[:], Volume: m.Volume[:], VolumeName: m.VolumeName, GroupSize: uint64(m.GroupSize), Name: m.Name.toPB(), Log: m.Log.toPB(),
-		Positions: positionsToPB(m.Positions),
+		Positions: positionsToPB(m.Positions), LogDigest: uint64(m.LogDigest),
+	}
+	for _, g := range m.Gaps {
+		p.Gaps = append(p.Gaps, &packpb.Gap{After: uint64(g.After), Before: uint64(g.Before)})
 	}
 	for _, r := range m.Runs {
-		x := &packpb.Run{Level: uint32(r.Level), First: uint64(r.First), Last: uint64(r.Last)}
+		x := &packpb.Run{Level: uint32(r.Level), First: uint64(r.First), Last: uint64(r.Last), Points: r.Points.toPB()}
 		for _, f := range r.Files {
 			x.Files = append(x.Files, &packpb.File{Name: f.Name.toPB(), Size: uint64(f.Size), FirstGroup: uint32(f.FirstGroup), LastGroup: uint32(f.LastGroup)})
 		}
@@ -120,7 +174,10 @@ func (r *Reader) Manifest(b []byte) (*Manifest, error) {
 func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 	m := &Manifest{
 		VolumeName: p.GetVolumeName(), GroupSize: block.ByteCount(p.GetGroupSize()), Name: nameFrom(p.GetName()), Log: nameFrom(p.GetLog()),
-		Positions: positionsFrom(p.GetPositions()),
+		Positions: positionsFrom(p.GetPositions()), LogDigest: Digest(p.GetLogDigest()),
+	}
+	for _, g := range p.GetGaps() {
+		m.Gaps = append(m.Gaps, Gap{After: MomentNumber(g.GetAfter()), Before: MomentNumber(g.GetBefore())})
 	}
 	if copy(m.Cluster[:], p.GetCluster()) != len(m.Cluster) || copy(m.Volume[:], p.GetVolume()) != len(m.Volume) || m.Name == (Name{}) {
 		return nil, block.Errorf(block.Corrupt, "the manifest does not tell which one it is")
@@ -135,6 +192,12 @@ func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 		}
 		if len(r.Files) == 0 {
 			return nil, block.Errorf(block.Corrupt, "the manifest has a run without packs")
+		}
+		if x.GetPoints() != nil {
+			var err error
+			if r.Points, err = pointsFrom(x.GetPoints()); err != nil {
+				return nil, err
+			}
 		}
 		m.Runs = append(m.Runs, r)
 	}

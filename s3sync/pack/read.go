@@ -17,8 +17,9 @@ const tailBytes = 64 * block.KiB
 // Pack is one that can be read.
 type Pack struct {
 	*Info
-	fetch Fetch
-	zip   *zstd.Decoder
+	Digest Digest
+	fetch  Fetch
+	zip    *zstd.Decoder
 }
 
 // Reader expands what is compressed. It may be used by many goroutines.
@@ -69,6 +70,7 @@ func (r *Reader) Open(size block.ByteCount, fetch Fetch) (*Pack, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.Digest = digestOf(b)
 	p.Info, err = decodeInfo(b)
 	return p, err
 }

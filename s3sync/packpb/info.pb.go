@@ -25,19 +25,25 @@ const (
 )
 
 type Info struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // 16 bytes
-	Volume        []byte                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`                           // 16 bytes
-	VolumeName    string                 `protobuf:"bytes,3,opt,name=volume_name,json=volumeName,proto3" json:"volume_name,omitempty"` // as of the last moment
-	Name          *Name                  `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
-	Follows       *Name                  `protobuf:"bytes,5,opt,name=follows,proto3" json:"follows,omitempty"`                       // the pack before this one; none: this is the first
-	GroupSize     uint64                 `protobuf:"varint,6,opt,name=group_size,json=groupSize,proto3" json:"group_size,omitempty"` // bytes
-	Moments       []*Moment              `protobuf:"bytes,7,rep,name=moments,proto3" json:"moments,omitempty"`
-	FirstMoment   uint64                 `protobuf:"varint,8,opt,name=first_moment,json=firstMoment,proto3" json:"first_moment,omitempty"` // moments in tables are counted from this one
-	Positions     []*Position            `protobuf:"bytes,9,rep,name=positions,proto3" json:"positions,omitempty"`
-	AllPositions  bool                   `protobuf:"varint,10,opt,name=all_positions,json=allPositions,proto3" json:"all_positions,omitempty"` // of all groups that were ever written; else of those that have moved
-	Parts         []*Part                `protobuf:"bytes,11,rep,name=parts,proto3" json:"parts,omitempty"`                                    // by group
-	Keys          []byte                 `protobuf:"bytes,12,opt,name=keys,proto3" json:"keys,omitempty"`                                      // of an encrypted volume, wrapped: a VolumeKeys of the metadata service
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Cluster      []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // 16 bytes
+	Volume       []byte                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`                           // 16 bytes
+	VolumeName   string                 `protobuf:"bytes,3,opt,name=volume_name,json=volumeName,proto3" json:"volume_name,omitempty"` // as of the last moment
+	Name         *Name                  `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	Follows      *Name                  `protobuf:"bytes,5,opt,name=follows,proto3" json:"follows,omitempty"`                       // the pack before this one; none: this is the first
+	GroupSize    uint64                 `protobuf:"varint,6,opt,name=group_size,json=groupSize,proto3" json:"group_size,omitempty"` // bytes
+	Moments      []*Moment              `protobuf:"bytes,7,rep,name=moments,proto3" json:"moments,omitempty"`
+	FirstMoment  uint64                 `protobuf:"varint,8,opt,name=first_moment,json=firstMoment,proto3" json:"first_moment,omitempty"` // moments in tables are counted from this one
+	Positions    []*Position            `protobuf:"bytes,9,rep,name=positions,proto3" json:"positions,omitempty"`
+	AllPositions bool                   `protobuf:"varint,10,opt,name=all_positions,json=allPositions,proto3" json:"all_positions,omitempty"` // of all groups that were ever written; else of those that have moved
+	Parts        []*Part                `protobuf:"bytes,11,rep,name=parts,proto3" json:"parts,omitempty"`                                    // by group
+	Keys         []byte                 `protobuf:"bytes,12,opt,name=keys,proto3" json:"keys,omitempty"`                                      // of an encrypted volume, wrapped: a VolumeKeys of the metadata service
+	// The remaining fields are absent in packs of older programs, and in packs of runs.
+	FollowsDigest uint64 `protobuf:"fixed64,13,opt,name=follows_digest,json=followsDigest,proto3" json:"follows_digest,omitempty"` // the digest of the pack that this one follows
+	// When this pack was built, its writer's packs up to this number were all stored.
+	Stored uint64 `protobuf:"varint,14,opt,name=stored,proto3" json:"stored,omitempty"`
+	// The number of complete restore points in the earlier packs of this epoch and writer.
+	PointsBefore  *uint64 `protobuf:"varint,15,opt,name=points_before,json=pointsBefore,proto3,oneof" json:"points_before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,6 +162,27 @@ func (x *Info) GetKeys() []byte {
 	return nil
 }
 
+func (x *Info) GetFollowsDigest() uint64 {
+	if x != nil {
+		return x.FollowsDigest
+	}
+	return 0
+}
+
+func (x *Info) GetStored() uint64 {
+	if x != nil {
+		return x.Stored
+	}
+	return 0
+}
+
+func (x *Info) GetPointsBefore() uint64 {
+	if x != nil && x.PointsBefore != nil {
+		return *x.PointsBefore
+	}
+	return 0
+}
+
 // Name names a pack for ever, and what is in it.
 type Name struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -221,11 +248,12 @@ type Moment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	UnixNano      int64                  `protobuf:"varint,2,opt,name=unix_nano,json=unixNano,proto3" json:"unix_nano,omitempty"`
-	Lsn           uint64                 `protobuf:"varint,3,opt,name=lsn,proto3" json:"lsn,omitempty"`                                 // nothing issued after it is in
-	VolumeSize    uint64                 `protobuf:"varint,4,opt,name=volume_size,json=volumeSize,proto3" json:"volume_size,omitempty"` // bytes
-	Lacks         string                 `protobuf:"bytes,5,opt,name=lacks,proto3" json:"lacks,omitempty"`                              // why it is no state of the whole volume; empty: it is one
-	Unreachable   []uint32               `protobuf:"varint,6,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`          // groups that it lacks
-	Origin        *Origin                `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`                            // has the blocks that the volume's packs do not have; none: zeroes
+	Lsn           uint64                 `protobuf:"varint,3,opt,name=lsn,proto3" json:"lsn,omitempty"`                                            // nothing issued after it is in
+	VolumeSize    uint64                 `protobuf:"varint,4,opt,name=volume_size,json=volumeSize,proto3" json:"volume_size,omitempty"`            // bytes
+	Lacks         string                 `protobuf:"bytes,5,opt,name=lacks,proto3" json:"lacks,omitempty"`                                         // why it is no state of the whole volume; empty: it is one
+	Unreachable   []uint32               `protobuf:"varint,6,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                     // groups that it lacks
+	Origin        *Origin                `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`                                       // has the blocks that the volume's packs do not have; none: zeroes
+	ClockUnixNano int64                  `protobuf:"varint,8,opt,name=clock_unix_nano,json=clockUnixNano,proto3" json:"clock_unix_nano,omitempty"` // the clock's reading, if unix_nano was raised above it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -309,12 +337,21 @@ func (x *Moment) GetOrigin() *Origin {
 	return nil
 }
 
+func (x *Moment) GetClockUnixNano() int64 {
+	if x != nil {
+		return x.ClockUnixNano
+	}
+	return 0
+}
+
 // Origin is a moment of another volume in the same store.
 type Origin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Volume        []byte                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
 	Moment        uint64                 `protobuf:"varint,3,opt,name=moment,proto3" json:"moment,omitempty"`
+	UnixNano      int64                  `protobuf:"varint,4,opt,name=unix_nano,json=unixNano,proto3" json:"unix_nano,omitempty"` // of that restore point; 0 if unknown
+	Lsn           uint64                 `protobuf:"varint,5,opt,name=lsn,proto3" json:"lsn,omitempty"`                           // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -366,6 +403,20 @@ func (x *Origin) GetVolume() []byte {
 func (x *Origin) GetMoment() uint64 {
 	if x != nil {
 		return x.Moment
+	}
+	return 0
+}
+
+func (x *Origin) GetUnixNano() int64 {
+	if x != nil {
+		return x.UnixNano
+	}
+	return 0
+}
+
+func (x *Origin) GetLsn() uint64 {
+	if x != nil {
+		return x.Lsn
 	}
 	return 0
 }
@@ -525,17 +576,20 @@ func (x *Part) GetExpanded() uint32 {
 
 // Manifest says what of a volume's history was merged, and what is to be deleted.
 type Manifest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Volume        []byte                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
-	VolumeName    string                 `protobuf:"bytes,3,opt,name=volume_name,json=volumeName,proto3" json:"volume_name,omitempty"`
-	GroupSize     uint64                 `protobuf:"varint,4,opt,name=group_size,json=groupSize,proto3" json:"group_size,omitempty"`
-	Name          *Name                  `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
-	Log           *Name                  `protobuf:"bytes,6,opt,name=log,proto3" json:"log,omitempty"`             // the last pack of a gateway that was merged
-	Runs          []*Run                 `protobuf:"bytes,7,rep,name=runs,proto3" json:"runs,omitempty"`           // the oldest first
-	Positions     []*Position            `protobuf:"bytes,8,rep,name=positions,proto3" json:"positions,omitempty"` // of all groups, as of log
-	Condemned     []*Condemned           `protobuf:"bytes,9,rep,name=condemned,proto3" json:"condemned,omitempty"`
-	Lost          []int64                `protobuf:"varint,10,rep,packed,name=lost,proto3" json:"lost,omitempty"` // Unix nanoseconds: what was written after these moments, and before the next ones, is lost
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Cluster    []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Volume     []byte                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	VolumeName string                 `protobuf:"bytes,3,opt,name=volume_name,json=volumeName,proto3" json:"volume_name,omitempty"`
+	GroupSize  uint64                 `protobuf:"varint,4,opt,name=group_size,json=groupSize,proto3" json:"group_size,omitempty"`
+	Name       *Name                  `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Log        *Name                  `protobuf:"bytes,6,opt,name=log,proto3" json:"log,omitempty"`             // the last pack of a gateway that was merged
+	Runs       []*Run                 `protobuf:"bytes,7,rep,name=runs,proto3" json:"runs,omitempty"`           // the oldest first
+	Positions  []*Position            `protobuf:"bytes,8,rep,name=positions,proto3" json:"positions,omitempty"` // of all groups, as of log
+	Condemned  []*Condemned           `protobuf:"bytes,9,rep,name=condemned,proto3" json:"condemned,omitempty"`
+	Lost       []int64                `protobuf:"varint,10,rep,packed,name=lost,proto3" json:"lost,omitempty"` // Unix nanoseconds: what was written after these moments, and before the next ones, is lost
+	// Older programs drop the remaining fields when they write the next manifest.
+	LogDigest     uint64 `protobuf:"fixed64,11,opt,name=log_digest,json=logDigest,proto3" json:"log_digest,omitempty"` // the digest of log
+	Gaps          []*Gap `protobuf:"bytes,12,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -640,6 +694,74 @@ func (x *Manifest) GetLost() []int64 {
 	return nil
 }
 
+func (x *Manifest) GetLogDigest() uint64 {
+	if x != nil {
+		return x.LogDigest
+	}
+	return 0
+}
+
+func (x *Manifest) GetGaps() []*Gap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+// Gap marks the restore points with numbers strictly between after and before as written by
+// another cluster.
+type Gap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	Before        uint64                 `protobuf:"varint,2,opt,name=before,proto3" json:"before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gap) Reset() {
+	*x = Gap{}
+	mi := &file_s3sync_packpb_info_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gap) ProtoMessage() {}
+
+func (x *Gap) ProtoReflect() protoreflect.Message {
+	mi := &file_s3sync_packpb_info_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gap.ProtoReflect.Descriptor instead.
+func (*Gap) Descriptor() ([]byte, []int) {
+	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Gap) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *Gap) GetBefore() uint64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
+}
+
 // Run is packs that a merge has made of others: together they have all that changed between two
 // moments, as far as moments that are kept see it.
 type Run struct {
@@ -647,14 +769,15 @@ type Run struct {
 	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
 	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"` // moments
 	Last          uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	Files         []*File                `protobuf:"bytes,4,rep,name=files,proto3" json:"files,omitempty"` // by group; the first one has the moments
+	Files         []*File                `protobuf:"bytes,4,rep,name=files,proto3" json:"files,omitempty"`   // by group; the first one has the moments
+	Points        *Points                `protobuf:"bytes,5,opt,name=points,proto3" json:"points,omitempty"` // absent if an older program wrote the manifest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Run) Reset() {
 	*x = Run{}
-	mi := &file_s3sync_packpb_info_proto_msgTypes[7]
+	mi := &file_s3sync_packpb_info_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +789,7 @@ func (x *Run) String() string {
 func (*Run) ProtoMessage() {}
 
 func (x *Run) ProtoReflect() protoreflect.Message {
-	mi := &file_s3sync_packpb_info_proto_msgTypes[7]
+	mi := &file_s3sync_packpb_info_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +802,7 @@ func (x *Run) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Run.ProtoReflect.Descriptor instead.
 func (*Run) Descriptor() ([]byte, []int) {
-	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{7}
+	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Run) GetLevel() uint32 {
@@ -710,6 +833,122 @@ func (x *Run) GetFiles() []*File {
 	return nil
 }
 
+func (x *Run) GetPoints() *Points {
+	if x != nil {
+		return x.Points
+	}
+	return nil
+}
+
+// Points summarizes the complete restore points that a run keeps.
+type Points struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"` // numbers
+	Last          uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	FirstUnixNano int64                  `protobuf:"varint,4,opt,name=first_unix_nano,json=firstUnixNano,proto3" json:"first_unix_nano,omitempty"` // their stored times
+	LastUnixNano  int64                  `protobuf:"varint,5,opt,name=last_unix_nano,json=lastUnixNano,proto3" json:"last_unix_nano,omitempty"`
+	MinUnixNano   int64                  `protobuf:"varint,6,opt,name=min_unix_nano,json=minUnixNano,proto3" json:"min_unix_nano,omitempty"` // the range of the times that lookups use
+	MaxUnixNano   int64                  `protobuf:"varint,7,opt,name=max_unix_nano,json=maxUnixNano,proto3" json:"max_unix_nano,omitempty"`
+	Origins       []*Origin              `protobuf:"bytes,8,rep,name=origins,proto3" json:"origins,omitempty"`                          // distinct
+	FirstEpoch    uint32                 `protobuf:"varint,9,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // of the first point's LSN
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Points) Reset() {
+	*x = Points{}
+	mi := &file_s3sync_packpb_info_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Points) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Points) ProtoMessage() {}
+
+func (x *Points) ProtoReflect() protoreflect.Message {
+	mi := &file_s3sync_packpb_info_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Points.ProtoReflect.Descriptor instead.
+func (*Points) Descriptor() ([]byte, []int) {
+	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Points) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Points) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Points) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *Points) GetFirstUnixNano() int64 {
+	if x != nil {
+		return x.FirstUnixNano
+	}
+	return 0
+}
+
+func (x *Points) GetLastUnixNano() int64 {
+	if x != nil {
+		return x.LastUnixNano
+	}
+	return 0
+}
+
+func (x *Points) GetMinUnixNano() int64 {
+	if x != nil {
+		return x.MinUnixNano
+	}
+	return 0
+}
+
+func (x *Points) GetMaxUnixNano() int64 {
+	if x != nil {
+		return x.MaxUnixNano
+	}
+	return 0
+}
+
+func (x *Points) GetOrigins() []*Origin {
+	if x != nil {
+		return x.Origins
+	}
+	return nil
+}
+
+func (x *Points) GetFirstEpoch() uint32 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
 type File struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          *Name                  `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -722,7 +961,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_s3sync_packpb_info_proto_msgTypes[8]
+	mi := &file_s3sync_packpb_info_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -734,7 +973,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_s3sync_packpb_info_proto_msgTypes[8]
+	mi := &file_s3sync_packpb_info_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -747,7 +986,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{8}
+	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *File) GetName() *Name {
@@ -790,7 +1029,7 @@ type Condemned struct {
 
 func (x *Condemned) Reset() {
 	*x = Condemned{}
-	mi := &file_s3sync_packpb_info_proto_msgTypes[9]
+	mi := &file_s3sync_packpb_info_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +1041,7 @@ func (x *Condemned) String() string {
 func (*Condemned) ProtoMessage() {}
 
 func (x *Condemned) ProtoReflect() protoreflect.Message {
-	mi := &file_s3sync_packpb_info_proto_msgTypes[9]
+	mi := &file_s3sync_packpb_info_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +1054,7 @@ func (x *Condemned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condemned.ProtoReflect.Descriptor instead.
 func (*Condemned) Descriptor() ([]byte, []int) {
-	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{9}
+	return file_s3sync_packpb_info_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Condemned) GetKey() string {
@@ -843,7 +1082,7 @@ var File_s3sync_packpb_info_proto protoreflect.FileDescriptor
 
 const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"\n" +
-	"\x18s3sync/packpb/info.proto\x12\x0fsextant.pack.v1\"\xc9\x03\n" +
+	"\x18s3sync/packpb/info.proto\x12\x0fsextant.pack.v1\"\xc4\x04\n" +
 	"\x04Info\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\fR\x06volume\x12\x1f\n" +
@@ -859,11 +1098,15 @@ const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"\rall_positions\x18\n" +
 	" \x01(\bR\fallPositions\x12+\n" +
 	"\x05parts\x18\v \x03(\v2\x15.sextant.pack.v1.PartR\x05parts\x12\x12\n" +
-	"\x04keys\x18\f \x01(\fR\x04keys\"L\n" +
+	"\x04keys\x18\f \x01(\fR\x04keys\x12%\n" +
+	"\x0efollows_digest\x18\r \x01(\x06R\rfollowsDigest\x12\x16\n" +
+	"\x06stored\x18\x0e \x01(\x04R\x06stored\x12(\n" +
+	"\rpoints_before\x18\x0f \x01(\x04H\x00R\fpointsBefore\x88\x01\x01B\x10\n" +
+	"\x0e_points_before\"L\n" +
 	"\x04Name\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06writer\x18\x03 \x01(\x06R\x06writer\"\xd9\x01\n" +
+	"\x06writer\x18\x03 \x01(\x06R\x06writer\"\x81\x02\n" +
 	"\x06Moment\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1b\n" +
 	"\tunix_nano\x18\x02 \x01(\x03R\bunixNano\x12\x10\n" +
@@ -872,11 +1115,14 @@ const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"volumeSize\x12\x14\n" +
 	"\x05lacks\x18\x05 \x01(\tR\x05lacks\x12 \n" +
 	"\vunreachable\x18\x06 \x03(\rR\vunreachable\x12/\n" +
-	"\x06origin\x18\a \x01(\v2\x17.sextant.pack.v1.OriginR\x06origin\"R\n" +
+	"\x06origin\x18\a \x01(\v2\x17.sextant.pack.v1.OriginR\x06origin\x12&\n" +
+	"\x0fclock_unix_nano\x18\b \x01(\x03R\rclockUnixNano\"\x81\x01\n" +
 	"\x06Origin\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\fR\x06volume\x12\x16\n" +
-	"\x06moment\x18\x03 \x01(\x04R\x06moment\"H\n" +
+	"\x06moment\x18\x03 \x01(\x04R\x06moment\x12\x1b\n" +
+	"\tunix_nano\x18\x04 \x01(\x03R\bunixNano\x12\x10\n" +
+	"\x03lsn\x18\x05 \x01(\x04R\x03lsn\"H\n" +
 	"\bPosition\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x10\n" +
 	"\x03lsn\x18\x02 \x01(\x04R\x03lsn\x12\x14\n" +
@@ -888,7 +1134,7 @@ const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x16\n" +
 	"\x06length\x18\x05 \x01(\rR\x06length\x12\x10\n" +
 	"\x03sum\x18\x06 \x01(\aR\x03sum\x12\x1a\n" +
-	"\bexpanded\x18\a \x01(\rR\bexpanded\"\x81\x03\n" +
+	"\bexpanded\x18\a \x01(\rR\bexpanded\"\xca\x03\n" +
 	"\bManifest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\fR\x06volume\x12\x1f\n" +
@@ -902,12 +1148,30 @@ const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"\tpositions\x18\b \x03(\v2\x19.sextant.pack.v1.PositionR\tpositions\x128\n" +
 	"\tcondemned\x18\t \x03(\v2\x1a.sextant.pack.v1.CondemnedR\tcondemned\x12\x12\n" +
 	"\x04lost\x18\n" +
-	" \x03(\x03R\x04lost\"r\n" +
+	" \x03(\x03R\x04lost\x12\x1d\n" +
+	"\n" +
+	"log_digest\x18\v \x01(\x06R\tlogDigest\x12(\n" +
+	"\x04gaps\x18\f \x03(\v2\x14.sextant.pack.v1.GapR\x04gaps\"3\n" +
+	"\x03Gap\x12\x14\n" +
+	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06before\x18\x02 \x01(\x04R\x06before\"\xa3\x01\n" +
 	"\x03Run\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\x04R\x04last\x12+\n" +
-	"\x05files\x18\x04 \x03(\v2\x15.sextant.pack.v1.FileR\x05files\"\x85\x01\n" +
+	"\x05files\x18\x04 \x03(\v2\x15.sextant.pack.v1.FileR\x05files\x12/\n" +
+	"\x06points\x18\x05 \x01(\v2\x17.sextant.pack.v1.PointsR\x06points\"\xb2\x02\n" +
+	"\x06Points\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\x12&\n" +
+	"\x0ffirst_unix_nano\x18\x04 \x01(\x03R\rfirstUnixNano\x12$\n" +
+	"\x0elast_unix_nano\x18\x05 \x01(\x03R\flastUnixNano\x12\"\n" +
+	"\rmin_unix_nano\x18\x06 \x01(\x03R\vminUnixNano\x12\"\n" +
+	"\rmax_unix_nano\x18\a \x01(\x03R\vmaxUnixNano\x121\n" +
+	"\aorigins\x18\b \x03(\v2\x17.sextant.pack.v1.OriginR\aorigins\x12\x1f\n" +
+	"\vfirst_epoch\x18\t \x01(\rR\n" +
+	"firstEpoch\"\x85\x01\n" +
 	"\x04File\x12)\n" +
 	"\x04name\x18\x01 \x01(\v2\x15.sextant.pack.v1.NameR\x04name\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x1f\n" +
@@ -932,7 +1196,7 @@ func file_s3sync_packpb_info_proto_rawDescGZIP() []byte {
 	return file_s3sync_packpb_info_proto_rawDescData
 }
 
-var file_s3sync_packpb_info_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_s3sync_packpb_info_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_s3sync_packpb_info_proto_goTypes = []any{
 	(*Info)(nil),      // 0: sextant.pack.v1.Info
 	(*Name)(nil),      // 1: sextant.pack.v1.Name
@@ -941,9 +1205,11 @@ var file_s3sync_packpb_info_proto_goTypes = []any{
 	(*Position)(nil),  // 4: sextant.pack.v1.Position
 	(*Part)(nil),      // 5: sextant.pack.v1.Part
 	(*Manifest)(nil),  // 6: sextant.pack.v1.Manifest
-	(*Run)(nil),       // 7: sextant.pack.v1.Run
-	(*File)(nil),      // 8: sextant.pack.v1.File
-	(*Condemned)(nil), // 9: sextant.pack.v1.Condemned
+	(*Gap)(nil),       // 7: sextant.pack.v1.Gap
+	(*Run)(nil),       // 8: sextant.pack.v1.Run
+	(*Points)(nil),    // 9: sextant.pack.v1.Points
+	(*File)(nil),      // 10: sextant.pack.v1.File
+	(*Condemned)(nil), // 11: sextant.pack.v1.Condemned
 }
 var file_s3sync_packpb_info_proto_depIdxs = []int32{
 	1,  // 0: sextant.pack.v1.Info.name:type_name -> sextant.pack.v1.Name
@@ -954,16 +1220,19 @@ var file_s3sync_packpb_info_proto_depIdxs = []int32{
 	3,  // 5: sextant.pack.v1.Moment.origin:type_name -> sextant.pack.v1.Origin
 	1,  // 6: sextant.pack.v1.Manifest.name:type_name -> sextant.pack.v1.Name
 	1,  // 7: sextant.pack.v1.Manifest.log:type_name -> sextant.pack.v1.Name
-	7,  // 8: sextant.pack.v1.Manifest.runs:type_name -> sextant.pack.v1.Run
+	8,  // 8: sextant.pack.v1.Manifest.runs:type_name -> sextant.pack.v1.Run
 	4,  // 9: sextant.pack.v1.Manifest.positions:type_name -> sextant.pack.v1.Position
-	9,  // 10: sextant.pack.v1.Manifest.condemned:type_name -> sextant.pack.v1.Condemned
-	8,  // 11: sextant.pack.v1.Run.files:type_name -> sextant.pack.v1.File
-	1,  // 12: sextant.pack.v1.File.name:type_name -> sextant.pack.v1.Name
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	11, // 10: sextant.pack.v1.Manifest.condemned:type_name -> sextant.pack.v1.Condemned
+	7,  // 11: sextant.pack.v1.Manifest.gaps:type_name -> sextant.pack.v1.Gap
+	10, // 12: sextant.pack.v1.Run.files:type_name -> sextant.pack.v1.File
+	9,  // 13: sextant.pack.v1.Run.points:type_name -> sextant.pack.v1.Points
+	3,  // 14: sextant.pack.v1.Points.origins:type_name -> sextant.pack.v1.Origin
+	1,  // 15: sextant.pack.v1.File.name:type_name -> sextant.pack.v1.Name
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_s3sync_packpb_info_proto_init() }
@@ -971,13 +1240,14 @@ func file_s3sync_packpb_info_proto_init() {
 	if File_s3sync_packpb_info_proto != nil {
 		return
 	}
+	file_s3sync_packpb_info_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_s3sync_packpb_info_proto_rawDesc), len(file_s3sync_packpb_info_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
