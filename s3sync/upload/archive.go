@@ -1,14 +1,17 @@
 package upload
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/s3sync/keep"
@@ -37,6 +40,8 @@ type Config struct {
 	Plan   func() (Plan, error)
 	Clock  clock.Clock
 	Logger *slog.Logger
+	// Uplink connects the archive to the backup agent. Only this module can set it.
+	Uplink uplink.Options
 }
 
 // Defaults and bounds.
@@ -79,6 +84,11 @@ type Archive struct {
 
 // New makes one. It asks nothing of a store before a volume is opened.
 func New(cfg Config) *Archive {
+	o := &cfg.Uplink
+	if o.Rand == nil {
+		o.Rand = rand.Uint64
+	}
+	o.PackBytes, o.WaitingBytes, o.PlanEvery = cmp.Or(o.PackBytes, packBytes), cmp.Or(o.WaitingBytes, waitingBytes), cmp.Or(o.PlanEvery, planEvery)
 	a := &Archive{cfg: cfg, curating: make(chan struct{}, 1)}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	a.mu.lines, a.mu.sessions = map[*line]bool{}, map[*session]bool{}
@@ -103,7 +113,9 @@ func (a *Archive) look() {
 }
 
 // Opened begins the backup of a volume.
-func (a *Archive) Opened(t *volume.Tap) volume.Backup {
+func (a *Archive) Opened(t *volume.Tap) volume.Backup { return a.open(t) }
+
+func (a *Archive) open(t uplink.Volume) *line {
 	l := newLine(a, t)
 	a.mu.Lock()
 	a.mu.lines[l] = true
@@ -135,7 +147,7 @@ func (a *Archive) watch() {
 		}
 		select {
 		case <-a.ctx.Done():
-		case <-a.cfg.Clock.After(planEvery):
+		case <-a.cfg.Clock.After(a.cfg.Uplink.PlanEvery):
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/journal"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -105,7 +106,7 @@ func (s *session) feed(f func()) error {
 			s.mu.Unlock()
 			return context.Canceled
 		}
-		if s.waitingLocked() <= waitingBytes/2 {
+		if s.waitingLocked() <= s.a.cfg.Uplink.WaitingBytes/2 {
 			f()
 			s.mu.Unlock()
 			return nil
@@ -182,7 +183,7 @@ func (s *session) readLeaves(i block.PGIndex, leaves []block.Index, upTo block.L
 
 // contents are blocks of a group as they were read: stretches of data, and of zeroes. Those of an encrypted
 // volume are encrypted anew (E1).
-func contents(tap *volume.Tap, i block.PGIndex, first block.Index, data []byte) ([]journal.Change, error) {
+func contents(tap uplink.Volume, i block.PGIndex, first block.Index, data []byte) ([]journal.Change, error) {
 	var all []journal.Change
 	for n := 0; n < len(data); n += block.Size {
 		b := data[n:][:block.Size]

@@ -3,14 +3,13 @@ package upload
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/curate"
 	"github.com/sextantdisk/sextant/s3sync/keep"
 	"github.com/sextantdisk/sextant/s3sync/pack"
-	"github.com/sextantdisk/sextant/volume"
 )
 
 const (
@@ -62,7 +61,7 @@ func (s *session) curator() (c *curate.Curator, every time.Duration) {
 	}
 	of := tended{s.tap}
 	return curate.New(curate.Config{
-		Volume: s.place(), Epoch: s.tap.Volume().Epoch, Writer: pack.Writer(rand.Uint64()), Clock: s.a.cfg.Clock, Confirm: s.tap.Confirm,
+		Volume: s.place(), Epoch: s.tap.Volume().Epoch, Writer: pack.Writer(s.a.cfg.Uplink.Rand()), Clock: s.a.cfg.Clock, Confirm: s.tap.Confirm,
 		Policy: func() keep.Policy { return s.a.plan.Load().Keep }, Stays: stays, Every: every, Named: of.named, Looked: of.looked,
 		Next: func(runs []pack.Merged, log []block.ByteCount) keep.Plan {
 			return keep.Next(runs, log, s.a.plan.Load().Waits)
@@ -71,7 +70,7 @@ func (s *session) curator() (c *curate.Curator, every time.Duration) {
 }
 
 // tended is a volume whose backup is looked after.
-type tended struct{ tap *volume.Tap }
+type tended struct{ tap uplink.Volume }
 
 // named are the moments that have to stay, whatever the plan says.
 func (t tended) named(ctx context.Context, before time.Time) ([]pack.MomentNumber, error) {

@@ -2,7 +2,6 @@ package upload
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -47,7 +46,7 @@ func (s *session) watch() {
 	}
 	f := finder{s.place(), s.a.cfg.Clock, s.tap.Confirm, whole}
 	var r rounds
-	for wait := rand.N(holesEvery); ; wait = holesEvery { // a gateway's volumes do not all ask at once
+	for wait := time.Duration(s.a.cfg.Uplink.Rand() % uint64(holesEvery)); ; wait = holesEvery { // a gateway's volumes do not all ask at once
 		select {
 		case <-s.ctx.Done():
 			return

@@ -2,11 +2,11 @@ package upload
 
 import (
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -17,7 +17,7 @@ import (
 // the other, or none.
 type line struct {
 	a   *Archive
-	tap *volume.Tap
+	tap uplink.Volume
 	// writer is the name under which packs are written.
 	writer pack.Writer
 	// hurried: somebody waits until all is stored.
@@ -38,8 +38,8 @@ type line struct {
 	}
 }
 
-func newLine(a *Archive, t *volume.Tap) *line {
-	l := &line{a: a, tap: t, writer: pack.Writer(rand.Uint64())}
+func newLine(a *Archive, t uplink.Volume) *line {
+	l := &line{a: a, tap: t, writer: pack.Writer(a.cfg.Uplink.Rand())}
 	l.mu.unsaved, l.mu.ends = t.Volume().Unsaved, map[string]pack.Name{}
 	return l
 }

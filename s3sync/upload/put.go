@@ -25,8 +25,8 @@ func (s *session) packUp(last bool) {
 	case last && s.mu.had:
 		sent = always
 	case last:
-	case s.mu.taking.moment == 0 && j.Bytes() < packBytes && age < every,
-		!j.Confirmed(sent) && age < confirmWithin+every && j.Bytes() < 2*packBytes:
+	case s.mu.taking.moment == 0 && j.Bytes() < s.a.cfg.Uplink.PackBytes && age < every,
+		!j.Confirmed(sent) && age < confirmWithin+every && j.Bytes() < 2*s.a.cfg.Uplink.PackBytes:
 		s.mu.Unlock()
 		return
 	}

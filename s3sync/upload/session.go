@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/journal"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -22,7 +23,7 @@ type session struct {
 	number uint64 // those that begin later have higher ones
 	line   *line
 	store  objstore.Store
-	tap    *volume.Tap
+	tap    uplink.Volume
 	log    *slog.Logger
 	build  *pack.Builder
 	thrift thrift // its own

@@ -16,7 +16,7 @@ func (s *session) moment() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	j := s.mu.journal
-	if j == nil || s.mu.last || s.waitingLocked() > waitingBytes {
+	if j == nil || s.mu.last || s.waitingLocked() > s.a.cfg.Uplink.WaitingBytes {
 		return // what the gateway's memory lets go meanwhile comes from the segments later (K6)
 	}
 	cut := s.tap.Cut()
