@@ -157,32 +157,3 @@ func (l *savedLists) keepKeys(ctx context.Context, to view.Volume, now *metadata
 	}
 	return err
 }
-
-// keysOf are the newest wrapped keys that a store has of a volume; nil: it is not encrypted.
-func keysOf(ctx context.Context, of saved) (*metadata.Keys, error) {
-	written, err := metadata.DecodeKeys(of.history.Keys())
-	if err != nil || written == nil {
-		return nil, err
-	}
-	b, err := of.at.LastKeys(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if said, bad := metadata.DecodeKeys(b); bad == nil && said != nil && said.Revision > written.Revision {
-		return said, nil
-	}
-	return written, nil
-}
-
-// accessOf is who might use a volume of which a store has the backup; nil: everybody.
-func accessOf(ctx context.Context, of view.Volume) (*metadata.Access, error) {
-	a, err := of.Access(ctx)
-	if a == nil || err != nil {
-		return nil, err
-	}
-	access := &metadata.Access{All: a.All}
-	for _, x := range a.Clients {
-		access.Clients = append(access.Clients, metadata.Allowed(x))
-	}
-	return access, nil
-}

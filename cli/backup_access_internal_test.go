@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
@@ -39,7 +40,7 @@ func TestC12RestoreHasTheLastListAndOwner(t *testing.T) {
 	testutil.Must(t, err)
 	store, err := openStore(t.Context(), folder)
 	testutil.Must(t, err)
-	from := saved{at: beginBackup(t, store, info.Cluster, v.ID), name: "v"}
+	from := restore.Backup{At: beginBackup(t, store, info.Cluster, v.ID), Name: "v"}
 
 	set, said := flag.NewFlagSet("delete", flag.ContinueOnError), &strings.Builder{}
 	set.Bool("now", true, "")
@@ -50,12 +51,12 @@ func TestC12RestoreHasTheLastListAndOwner(t *testing.T) {
 		t.Errorf("delete says %q", said)
 	}
 
-	from.history, err = view.Read(t.Context(), from.at)
+	from.History, err = view.Read(t.Context(), from.At)
 	testutil.Must(t, err)
-	moment := from.history.Moments()[0]
-	below, err := from.history.View(moment)
+	moment := from.History.Moments()[0]
+	below, err := from.History.View(moment)
 	testutil.Must(t, err)
-	spec, err := specFrom(t.Context(), c, m, "back", from, moment, below)
+	spec, err := restoreClient(c, m, store).Spec(t.Context(), "back", from, moment, below)
 	testutil.Must(t, err)
 	if spec.Owner != owner || !spec.Access.Listed() || allowedClients(spec.Access) != "client/web1" {
 		t.Errorf("the restored volume has owner %q and list %+v", spec.Owner, spec.Access)
@@ -78,7 +79,7 @@ func TestC12GatewayStoresListsOfTrashedVolumes(t *testing.T) {
 		if got, err := at.Owner(t.Context()); err != nil || got != string(owner) {
 			t.Errorf("stored owner %q, %v; want %q", got, err, owner)
 		}
-		if got, err := accessOf(t.Context(), at); err != nil || got == nil || got.Clients[0] != v.Access.Clients[0] {
+		if got, err := restore.StoredAccess(t.Context(), at); err != nil || got == nil || got.Clients[0] != v.Access.Clients[0] {
 			t.Errorf("stored list %+v, %v; want %+v", got, err, v.Access)
 		}
 	}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"os"
 	"slices"
@@ -12,9 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -40,35 +40,36 @@ type rangeJSON struct {
 }
 
 // exportBackup is 'backup export'.
-func exportBackup(c *cli.Context, m *metadata.Client, s objstore.Store) error {
+func exportBackup(ctx context.Context, c *cli.Context, r *restore.Client) error {
 	if c.String("to") == "" {
 		return usagef(c, "--to must name the image's file")
 	}
-	v, at, err := findMoment(c.Context, c, m, s, c.Args().First())
+	ref, err := parseRef(c, c.Args().First())
 	if err != nil {
 		return err
 	}
-	v.at.Keys = view.NewKeys(c.Context, with(c).history(c.Context, v))
-	if v.history, err = view.Read(c.Context, v.at); err != nil {
+	v, err := r.ExportSource(ctx, ref)
+	if err != nil {
 		return err
 	}
+	at := v.Moment
 	f, err := os.OpenFile(c.String("to"), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	j := exportJSON{File: f.Name(), Volume: v.name, ID: v.at.ID.String(), Time: at.Time, Size: uint64(at.Size)}
-	err = errors.Join(j.write(c, f, v.history, at), f.Close())
+	j := exportJSON{File: f.Name(), Volume: v.Name, ID: v.At.ID.String(), Time: at.Time, Size: uint64(at.Size)}
+	err = errors.Join(j.write(c, f, v.History, at), f.Close())
 	lost := block.Counted(len(j.Damaged), "range")
 	switch keep := len(j.Damaged) == 0 || c.Bool("damaged-as-zeroes"); {
 	case err != nil:
 		return errors.Join(err, os.Remove(f.Name()))
 	case !keep:
 		j.File = ""
-		err = errors.Join(block.Errorf(block.Corrupt, "the backup has lost %s of volume %s as it was at %s: --damaged-as-zeroes writes the rest; an earlier --time may be whole, 'sextant backup verify' tells", lost, v.name, bothTimes(at.Time)), os.Remove(f.Name()))
+		err = errors.Join(block.Errorf(block.Corrupt, "the backup has lost %s of volume %s as it was at %s: --damaged-as-zeroes writes the rest; an earlier --time may be whole, 'sextant backup verify' tells", lost, v.Name, bothTimes(at.Time)), os.Remove(f.Name()))
 	case len(j.Damaged) > 0:
-		err = block.Errorf(block.Corrupt, "%s has volume %s as it was at %s, but for %s that the backup has lost: they are zeroes", f.Name(), v.name, bothTimes(at.Time), lost)
+		err = block.Errorf(block.Corrupt, "%s has volume %s as it was at %s, but for %s that the backup has lost: they are zeroes", f.Name(), v.Name, bothTimes(at.Time), lost)
 	default:
-		did(c, "%s has volume %s as it was at %s: %v, %v of it data", f.Name(), v.name, bothTimes(at.Time), at.Size, block.ByteCount(j.Data))
+		did(c, "%s has volume %s as it was at %s: %v, %v of it data", f.Name(), v.Name, bothTimes(at.Time), at.Size, block.ByteCount(j.Data))
 	}
 	return errors.Join(err, show(c, j, j.table))
 }

@@ -2,20 +2,17 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/keep"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
-	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/upload"
 )
 
@@ -52,9 +49,13 @@ func ageBackups(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err != nil {
 		return err
 	}
-	all, err := age(ctx, m, s, plan.Keep, c.Bool("dry-run"))
+	found, err := restoreClient(c, m, s).GC(ctx, plan.Keep, c.Bool("dry-run"))
 	if err != nil {
 		return err
+	}
+	all := []agingJSON{}
+	for _, a := range found {
+		all = append(all, agingJSON{a.Volume, a.ID.String(), uint64(a.Bytes), uint64(a.Condemned), a.Until, a.Moments, a.Forgotten, a.Deleted, a.Whole})
 	}
 	return show(c, all, func(w *tabwriter.Writer) {
 		row(w, "VOLUME", "IN THE STORE", "NOT NEEDED", "DELETED BY", "MOMENTS", "TOO OLD", "")
@@ -76,84 +77,6 @@ func ageBackups(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	})
 }
 
-// age finds what of the cluster's backups is too old by a policy, the zero one being the default. Those of
-// deleted volumes it deletes, but for a dry run.
-func age(ctx context.Context, m *metadata.Client, s objstore.Store, policy keep.Policy, dry bool) ([]agingJSON, error) {
-	info, err := m.ClusterInfo(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if policy == (keep.Policy{}) {
-		policy = keep.DefaultPolicy
-	}
-	saved, err := savedVolumes(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	living, err := m.Volumes(ctx) // asked last: whatever was stored before belongs to one of them
-	if err != nil {
-		return nil, err
-	}
-	now, all := time.Now(), []agingJSON{}
-	for _, v := range saved {
-		if v.at.Cluster != info.Cluster {
-			continue
-		}
-		moments := v.history.Moments()
-		names, err := v.at.Names(ctx)
-		if err != nil {
-			return nil, err
-		}
-		j := agingJSON{Volume: v.name, ID: v.at.ID.String(), Bytes: uint64(v.history.Size()), Moments: len(moments)}
-		if bytes, last := v.history.Condemned(); bytes > 0 {
-			until := last.Add(upload.StaysFor)
-			j.Condemned, j.Until = uint64(bytes), &until
-		}
-		j.Forgotten = len(moments) - len(policy.Keep(moments, now))
-		if i := slices.IndexFunc(living, func(x metadata.Volume) bool { return x.ID == v.at.ID }); i >= 0 {
-			j.Volume = living[i].Name
-		} else {
-			j.Deleted = true
-			j.Whole = len(names) == 0 && tooOld(moments, policy, now) && mayDelete(living, saved, v) == nil
-		}
-		if j.Whole && !dry {
-			if _, err := removeBackup(ctx, m, s, v); err != nil {
-				return nil, err
-			}
-		}
-		all = append(all, j)
-	}
-	return all, nil
-}
-
-// tooOld reports whether even the newest moment is older than any that is kept.
-func tooOld(moments []pack.Moment, p keep.Policy, now time.Time) bool {
-	return len(moments) > 0 && now.Sub(moments[len(moments)-1].Time) > max(p.All, p.Days, p.Weeks)
-}
-
-// removeBackup deletes all objects of a volume, and lets go of what it was made from.
-func removeBackup(ctx context.Context, m *metadata.Client, s objstore.Store, v saved) (n int, err error) {
-	after := objstore.Key("")
-	for more := true; more; {
-		var page []objstore.Object
-		if page, more, err = s.List(ctx, pack.Root(v.at.Cluster, v.at.ID), after); err != nil {
-			return n, err
-		}
-		for _, o := range page {
-			if err := s.Delete(ctx, o.Key); err != nil {
-				return n, err
-			}
-			n, after = n+1, o.Key
-		}
-	}
-	for _, o := range v.history.Origins() {
-		if err := m.DropOrigin(ctx, o.Volume, v.at.ID); err != nil && !errors.Is(err, block.NotFound) {
-			return n, err
-		}
-	}
-	return n, nil
-}
-
 // ageDaily has a gateway look once a day for backups of deleted volumes that are too old. Several gateways
 // may do so: what is gone is gone.
 func ageDaily(ctx context.Context, m *metadata.Client, settings func() (upload.Plan, error), log *slog.Logger) {
@@ -167,7 +90,8 @@ func ageDaily(ctx context.Context, m *metadata.Client, settings func() (upload.P
 		if err != nil || plan.Store == nil {
 			continue
 		}
-		all, err := age(ctx, m, plan.Store, plan.Keep, false)
+		r := restore.Client{Store: plan.Store, Meta: m, Clock: clock.Real()}
+		all, err := r.GC(ctx, plan.Keep, false)
 		if err != nil && ctx.Err() == nil {
 			log.Warn("it could not be looked whether backups of deleted volumes are too old", "err", err)
 		}

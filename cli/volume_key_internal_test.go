@@ -46,7 +46,7 @@ func TestK19KeysThatOnlyAStoreHas(t *testing.T) {
 	stored := source.Keys
 	source.Keys = stored.Without(1)
 	spec := metadata.VolumeSpec{ID: block.VolumeID{2}}
-	if err := inherit(t.Context(), c, &spec, source, stored, false); err != nil {
+	if err := restoreClient(c, nil, nil).Inherit(t.Context(), &spec, source, stored, false); err != nil {
 		t.Fatal(err)
 	}
 	restored := &metadata.Volume{ID: spec.ID, Name: "w", Keys: spec.Keys}

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/trust"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume/holder"
 )
 
@@ -77,52 +76,6 @@ func (k *keyring) unlock(ctx context.Context, v *metadata.Volume) ([]block.DataK
 	return nil, block.Errorf(kind, "%v", err)
 }
 
-// unlocker gives the data keys of encrypted volumes.
-type unlocker func(context.Context, *metadata.Volume) ([]block.DataKey, error)
-
-// saved gives those of a volume in a backup, which has its wrapped keys.
-func (u unlocker) saved(ctx context.Context, id block.VolumeID, name string, wrapped []byte) ([]block.DataKey, error) {
-	k, err := metadata.DecodeKeys(wrapped)
-	if err != nil || k == nil {
-		return nil, errors.Join(err, block.Errorf(block.Corrupt, "the backup of volume %s is encrypted, and has no keys", name))
-	}
-	return u(ctx, &metadata.Volume{ID: id, Name: name, Keys: k})
-}
-
-// below gives those of v, which are data, and of what it was made from in a backup: v has these, too (K19).
-func (u unlocker) below(v *metadata.Volume, data []block.DataKey) view.Unlock {
-	known, bad := holder.Origin(v, data)
-	if bad == nil {
-		known[v.ID] = data
-	}
-	return func(ctx context.Context, id block.VolumeID, name string, wrapped []byte) ([]block.DataKey, error) {
-		if keys := known[id]; keys != nil || bad != nil {
-			return keys, bad
-		}
-		return u.saved(ctx, id, name, wrapped)
-	}
-}
-
-// history gives those of a volume of which a store has the backup, and of what it was made from.
-func (u unlocker) history(ctx context.Context, of saved) view.Unlock {
-	k, err := keysOf(ctx, of)
-	if err != nil || k == nil {
-		return u.saved
-	}
-	v := &metadata.Volume{ID: of.at.ID, Name: of.name, Keys: k}
-	data, err := u(ctx, v)
-	if err == nil {
-		return u.below(v, data)
-	}
-	return func(ctx context.Context, id block.VolumeID, name string, wrapped []byte) ([]block.DataKey, error) {
-		keys, older := u.saved(ctx, id, name, wrapped) // who could open it before still reads what is as old
-		if older != nil && id == v.ID {
-			older = err
-		}
-		return keys, older
-	}
-}
-
 // with is a command's, which has --with.
 func with(c *cli.Context) unlocker {
 	return func(ctx context.Context, v *metadata.Volume) ([]block.DataKey, error) {
@@ -131,29 +84,5 @@ func with(c *cli.Context) unlocker {
 	}
 }
 
-// inherit gives a volume that is made from an encrypted one, and has its id, keys of its own for the same holders.
-// stored are those that the source has in the store: a copy of that which somebody has kept may need data keys that the source
-// has no more. gone: the cluster does not know the source.
-func inherit(ctx context.Context, c *cli.Context, spec *metadata.VolumeSpec, source *metadata.Volume, stored *metadata.Keys, gone bool) error {
-	if source.Keys == nil {
-		return nil
-	}
-	keys, secrets, err := unlock(ctx, c, source)
-	if err != nil {
-		return err
-	}
-	former := func(n block.KeyNumber) bool { return !slices.Contains(source.Keys.Numbers, n) }
-	if stored != nil && slices.ContainsFunc(stored.Numbers, former) {
-		all, _, err := unlock(ctx, c, &metadata.Volume{ID: source.ID, Name: source.Name, Keys: stored})
-		if err != nil {
-			return err
-		}
-		keys = append(slices.DeleteFunc(all, func(k block.DataKey) bool { return !former(k.Number) }), keys...)
-	}
-	var left []holder.LeftOut
-	spec.Keys, left, err = holder.Inherit(ctx, spec.ID, source, keys, secrets, gone)
-	for _, l := range left {
-		did(c, "holder %d of the keys of volume %s, %s, cannot open what is made from it: %v; 'sextant volume key add' changes that", l.Holder.Number, source.Name, holder.Short(l.Holder.Name), l.Why)
-	}
-	return err
-}
+// unlocker returns the data keys of encrypted volumes.
+type unlocker = restore.Unlocker

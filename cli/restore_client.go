@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/sextantdisk/sextant/internal/backup/restore"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/upload"
+	"github.com/sextantdisk/sextant/s3sync/view"
+	"github.com/sextantdisk/sextant/volume/holder"
+)
+
+// backupRun does the work of a command that uses the backup.
+type backupRun func(ctx context.Context, c *cli.Context, r *restore.Client) error
+
+// withBackup makes the action of a command that needs the cluster and a store.
+func withBackup(args []string, run backupRun) cli.ActionFunc {
+	return adminFor(args, func(ctx context.Context, c *cli.Context, m *metadata.Client) error {
+		return runBackup(ctx, c, m, run)
+	})
+}
+
+// fromStore makes the action of a command that needs no cluster if --from names the store.
+func fromStore(args []string, run backupRun) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if c.NArg() != len(args) {
+			return wrongArguments(c, args)
+		}
+		var m *metadata.Client
+		if c.String("from") == "" {
+			var err error
+			if m, err = caller(c); err != nil {
+				return err
+			}
+			defer m.Close()
+		}
+		return runBackup(c.Context, c, m, run)
+	}
+}
+
+// runBackup opens the command's store and calls run. m may be nil.
+func runBackup(ctx context.Context, c *cli.Context, m *metadata.Client, run backupRun) error {
+	s, err := findStore(ctx, c, m)
+	if err != nil {
+		return err
+	}
+	err = run(ctx, c, restoreClient(c, m, s))
+	if errors.As(err, new(restore.UsageError)) {
+		return usageError{commandPath(c), err}
+	}
+	return err
+}
+
+// restoreClient connects package restore to a command's flags and output. m may be nil.
+func restoreClient(c *cli.Context, m *metadata.Client, s objstore.Store) *restore.Client {
+	r := &restore.Client{
+		Store: s, Clock: clock.Real(),
+		Notify:     func(message string) { did(c, "%s", message) },
+		Secrets:    func() ([]holder.Holder, error) { return secretsWith(c) },
+		NoTimeFlag: c.Command != nil && c.Command.Name == "clone",
+	}
+	if m == nil {
+		return r
+	}
+	r.Meta = m
+	r.Fill = func(ctx context.Context, v metadata.Volume, from *view.View) error {
+		return bringOver(ctx, c, m, v, from)
+	}
+	r.WhileOpen = func(ctx context.Context, v metadata.Volume, f func() error) error {
+		return whileOpen(ctx, c, m, v, func(a *upload.Archive) error {
+			end := confirmOften(a)
+			defer end()
+			return f()
+		})
+	}
+	return r
+}
+
+func restoreOptions(c *cli.Context) restore.Options {
+	return restore.Options{Whole: c.Bool("whole"), ClusterLost: c.Bool("cluster-lost")}
+}
+
+// parseRef parses VOLUME with --time, VOLUME@TIME or VOLUME@SNAPSHOT.
+func parseRef(c *cli.Context, source string) (restore.Ref, error) {
+	name, text, given := strings.Cut(source, "@")
+	ref := restore.Ref{Volume: name, Snapshot: text}
+	if given && c.IsSet("time") {
+		return ref, usagef(c, "%s and --time both name a moment: give one of them", source)
+	}
+	if !given {
+		text = c.String("time")
+	}
+	began := time.Now()
+	at, err := parseTime(text, began)
+	if err == nil {
+		ref.Time, ref.Now = at, !at.Before(began)
+	} else if !given || metadata.CheckSnapshotName(text) != nil {
+		return ref, usageError{commandPath(c), err}
+	}
+	return ref, nil
+}
+
+// confirmOften has the metadata service hear soon what this command's own backup does, until end is called.
+func confirmOften(a *upload.Archive) (end func()) {
+	over := make(chan struct{})
+	var task sync.WaitGroup
+	task.Go(func() {
+		for {
+			select {
+			case <-over:
+				return
+			case <-time.After(flushEvery):
+				a.Confirm()
+			}
+		}
+	})
+	return func() { close(over); task.Wait() }
+}

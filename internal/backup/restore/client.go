@@ -1,0 +1,126 @@
+package restore
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/setting"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/view"
+	"github.com/sextantdisk/sextant/volume/holder"
+)
+
+// Metadata is the part of *metadata.Client that commands use.
+type Metadata interface {
+	ClusterInfo(ctx context.Context) (metadata.ClusterInfo, error)
+	Settings(ctx context.Context) ([]metadata.SettingInForce, error)
+	Quotas(ctx context.Context) ([]metadata.Quota, error)
+	Volume(ctx context.Context, nameOrID string) (metadata.Volume, error)
+	Volumes(ctx context.Context) ([]metadata.Volume, error)
+	CreateVolume(ctx context.Context, s metadata.VolumeSpec) (metadata.Volume, error)
+	RenameVolume(ctx context.Context, nameOrID, name string) (metadata.Volume, error)
+	ReplaceVolume(ctx context.Context, nameOrID, name, former string) (metadata.Volume, error)
+	DeleteVolume(ctx context.Context, nameOrID string, force bool) error
+	TakeMoment(ctx context.Context, volume block.VolumeID) (metadata.Snapshot, error)
+	CreateSnapshot(ctx context.Context, volume block.VolumeID, s metadata.Snapshot) error
+	DeleteSnapshot(ctx context.Context, volume block.VolumeID, name string) error
+	DropOrigin(ctx context.Context, volume, child block.VolumeID) error
+}
+
+// Client runs commands against one store. Store and Clock are always required.
+type Client struct {
+	Store objstore.Store
+	// Meta is the cluster. If it is nil, only the commands that read the store work.
+	Meta  Metadata
+	Clock clock.Clock
+	// Rand is the source of volume IDs and pack writers. The default is rand.Uint64.
+	Rand func() uint64
+	// Notify receives progress messages and warnings. It may be nil.
+	Notify func(message string)
+	// Secrets returns what unlocks encrypted volumes. It may be nil.
+	Secrets func() ([]holder.Holder, error)
+	// WhileOpen opens a detached volume with its backup running, and calls f.
+	WhileOpen func(ctx context.Context, v metadata.Volume, f func() error) error
+	// Fill copies all data from the origin of a restored volume into the volume.
+	Fill func(ctx context.Context, v metadata.Volume, from *view.View) error
+	// NoTimeFlag makes messages suggest VOLUME@TIME instead of --time.
+	NoTimeFlag bool
+}
+
+const (
+	// pollInterval is how often a command repeats a request while it waits for a gateway.
+	pollInterval = 50 * time.Millisecond
+	// cleanupTimeout bounds the removal of what a failed command has created.
+	cleanupTimeout = 10 * time.Second
+)
+
+// UsageError reports arguments that can never succeed. Its kind is Invalid.
+type UsageError struct{ Err error }
+
+func (e UsageError) Error() string { return e.Err.Error() }
+func (e UsageError) Unwrap() error { return e.Err }
+
+func usagef(format string, args ...any) error {
+	return UsageError{block.Errorf(block.Invalid, format, args...)}
+}
+
+func (c *Client) notify(format string, args ...any) {
+	if c.Notify != nil {
+		c.Notify(fmt.Sprintf(format, args...))
+	}
+}
+
+func (c *Client) random() uint64 {
+	if c.Rand != nil {
+		return c.Rand()
+	}
+	return rand.Uint64()
+}
+
+// newID returns a version 4 UUID.
+func (c *Client) newID() (id block.VolumeID) {
+	binary.BigEndian.PutUint64(id[:8], c.random())
+	binary.BigEndian.PutUint64(id[8:], c.random())
+	id[6] = id[6]&0x0f | 0x40
+	id[8] = id[8]&0x3f | 0x80
+	return id
+}
+
+// sleep waits for d, or until ctx ends.
+func (c *Client) sleep(ctx context.Context, d time.Duration) error {
+	t := c.Clock.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-t.C():
+		return nil
+	}
+}
+
+// isOwnStore reports whether a store is where the cluster backs its volumes up to: so all gateways can
+// read it.
+func (c *Client) isOwnStore(ctx context.Context) (bool, error) {
+	all, err := c.Meta.Settings(ctx)
+	for _, x := range all {
+		if x.Name == setting.Backup.Name {
+			at, wrong := objstore.ParseAddress(x.Text)
+			return wrong == nil && at.String() == c.Store.String(), nil
+		}
+	}
+	return false, err
+}
+
+// formatTime is a time as people here and in logs have it.
+func formatTime(t time.Time) string {
+	if _, offset := t.Local().Zone(); offset == 0 {
+		return t.UTC().Format("2006-01-02 15:04:05 UTC")
+	}
+	return fmt.Sprintf("%s (%s)", t.Local().Format("2006-01-02 15:04:05 MST"), t.UTC().Format("15:04:05 UTC"))
+}

@@ -1,0 +1,130 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/view"
+	"github.com/sextantdisk/sextant/volume/holder"
+)
+
+// Unlocker gives the data keys of encrypted volumes.
+type Unlocker func(context.Context, *metadata.Volume) ([]block.DataKey, error)
+
+// stored gives those of a volume in a backup, which has its wrapped keys.
+func (u Unlocker) stored(ctx context.Context, id block.VolumeID, name string, wrapped []byte) ([]block.DataKey, error) {
+	k, err := metadata.DecodeKeys(wrapped)
+	if err != nil || k == nil {
+		return nil, errors.Join(err, block.Errorf(block.Corrupt, "the backup of volume %s is encrypted, and has no keys", name))
+	}
+	return u(ctx, &metadata.Volume{ID: id, Name: name, Keys: k})
+}
+
+// Below gives those of v, which are data, and of what it was made from in a backup: v has these, too (K19).
+func (u Unlocker) Below(v *metadata.Volume, data []block.DataKey) view.Unlock {
+	known, bad := holder.Origin(v, data)
+	if bad == nil {
+		known[v.ID] = data
+	}
+	return func(ctx context.Context, id block.VolumeID, name string, wrapped []byte) ([]block.DataKey, error) {
+		if keys := known[id]; keys != nil || bad != nil {
+			return keys, bad
+		}
+		return u.stored(ctx, id, name, wrapped)
+	}
+}
+
+// history gives those of a volume of which a store has the backup, and of what it was made from.
+func (u Unlocker) history(ctx context.Context, of Backup) view.Unlock {
+	k, err := of.Keys(ctx)
+	if err != nil || k == nil {
+		return u.stored
+	}
+	v := &metadata.Volume{ID: of.At.ID, Name: of.Name, Keys: k}
+	data, err := u(ctx, v)
+	if err == nil {
+		return u.Below(v, data)
+	}
+	return func(ctx context.Context, id block.VolumeID, name string, wrapped []byte) ([]block.DataKey, error) {
+		keys, older := u.stored(ctx, id, name, wrapped) // who could open it before still reads what is as old
+		if older != nil && id == v.ID {
+			older = err
+		}
+		return keys, older
+	}
+}
+
+// Inherit gives a volume that is made from an encrypted one, and has its id, keys of its own for the same holders.
+// stored are those that the source has in the store: a copy of that which somebody has kept may need data keys that the source
+// has no more. gone: the cluster does not know the source.
+func (c *Client) Inherit(ctx context.Context, spec *metadata.VolumeSpec, source *metadata.Volume, stored *metadata.Keys, gone bool) error {
+	if source.Keys == nil {
+		return nil
+	}
+	keys, secrets, err := c.unlock(ctx, source)
+	if err != nil {
+		return err
+	}
+	former := func(n block.KeyNumber) bool { return !slices.Contains(source.Keys.Numbers, n) }
+	if stored != nil && slices.ContainsFunc(stored.Numbers, former) {
+		all, _, err := c.unlock(ctx, &metadata.Volume{ID: source.ID, Name: source.Name, Keys: stored})
+		if err != nil {
+			return err
+		}
+		keys = append(slices.DeleteFunc(all, func(k block.DataKey) bool { return !former(k.Number) }), keys...)
+	}
+	var left []holder.LeftOut
+	spec.Keys, left, err = holder.Inherit(ctx, spec.ID, source, keys, secrets, gone)
+	for _, l := range left {
+		c.notify("holder %d of the keys of volume %s, %s, cannot open what is made from it: %v; 'sextant volume key add' changes that", l.Holder.Number, source.Name, holder.Short(l.Holder.Name), l.Why)
+	}
+	return err
+}
+
+// Keys are the newest wrapped keys that a store has of a volume; nil: it is not encrypted.
+func (b Backup) Keys(ctx context.Context) (*metadata.Keys, error) {
+	written, err := metadata.DecodeKeys(b.History.Keys())
+	if err != nil || written == nil {
+		return nil, err
+	}
+	last, err := b.At.LastKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if said, bad := metadata.DecodeKeys(last); bad == nil && said != nil && said.Revision > written.Revision {
+		return said, nil
+	}
+	return written, nil
+}
+
+// StoredAccess is who might use a volume of which a store has the backup; nil: everybody.
+func StoredAccess(ctx context.Context, of view.Volume) (*metadata.Access, error) {
+	a, err := of.Access(ctx)
+	if a == nil || err != nil {
+		return nil, err
+	}
+	access := &metadata.Access{All: a.All}
+	for _, x := range a.Clients {
+		access.Clients = append(access.Clients, metadata.Allowed(x))
+	}
+	return access, nil
+}
+
+// unlock returns the data keys of v, and the secrets that it tried.
+func (c *Client) unlock(ctx context.Context, v *metadata.Volume) (keys []block.DataKey, secrets []holder.Holder, err error) {
+	if c.Secrets != nil {
+		if secrets, err = c.Secrets(); err != nil {
+			return nil, nil, err
+		}
+	}
+	keys, err = holder.Unlock(ctx, v, secrets, holder.Owner{Who: "this command", Flag: "--with"})
+	return keys, secrets, err
+}
+
+func (c *Client) dataKeys(ctx context.Context, v *metadata.Volume) ([]block.DataKey, error) {
+	keys, _, err := c.unlock(ctx, v)
+	return keys, err
+}
