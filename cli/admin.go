@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -407,7 +408,7 @@ func showVolume(c *cli.Context, v metadata.Volume) error {
 			row(w, "backup", "off")
 		}
 		if o := v.Origin; o.Needed() {
-			row(w, "made from", fmt.Sprintf("volume %s as it was at %s; it takes its data over from its first use on", o.Name, bothTimes(o.Time)))
+			row(w, "made from", fmt.Sprintf("volume %s as it was at %s; it takes its data over from its first use on", o.Name, times.Format(o.Time)))
 		}
 	})
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"text/tabwriter"
 	"time"
 
@@ -143,18 +142,10 @@ func verifyBackup(ctx context.Context, c *cli.Context, r *restore.Client) error 
 			return block.Errorf(block.Corrupt, "%s of the backup of volume %s cannot be read", block.Counted(len(faults), "object"), v.Name)
 		}
 		return block.Errorf(block.Corrupt, "%s of the backup of volume %s cannot be read: moments before %s are whole, later ones may lack blocks",
-			block.Counted(len(faults), "object"), v.Name, bothTimes(*first))
+			block.Counted(len(faults), "object"), v.Name, times.Format(*first))
 	}
 	did(c, "the backup of volume %s is whole: %s in %s", v.Name, human(v.Bytes), r.Store)
 	return err
-}
-
-// bothTimes is a time as people here and in logs have it.
-func bothTimes(t time.Time) string {
-	if _, offset := t.Local().Zone(); offset == 0 {
-		return t.UTC().Format("2006-01-02 15:04:05 UTC")
-	}
-	return fmt.Sprintf("%s (%s)", t.Local().Format("2006-01-02 15:04:05 MST"), t.UTC().Format("15:04:05 UTC"))
 }
 
 func deleteBackup(ctx context.Context, c *cli.Context, r *restore.Client) error {

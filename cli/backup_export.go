@@ -15,6 +15,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -65,11 +66,11 @@ func exportBackup(ctx context.Context, c *cli.Context, r *restore.Client) error 
 		return errors.Join(err, os.Remove(f.Name()))
 	case !keep:
 		j.File = ""
-		err = errors.Join(block.Errorf(block.Corrupt, "the backup has lost %s of volume %s as it was at %s: --damaged-as-zeroes writes the rest; an earlier --time may be whole, 'sextant backup verify' tells", lost, v.Name, bothTimes(at.Time)), os.Remove(f.Name()))
+		err = errors.Join(block.Errorf(block.Corrupt, "the backup has lost %s of volume %s as it was at %s: --damaged-as-zeroes writes the rest; an earlier --time may be whole, 'sextant backup verify' tells", lost, v.Name, times.Format(at.Time)), os.Remove(f.Name()))
 	case len(j.Damaged) > 0:
-		err = block.Errorf(block.Corrupt, "%s has volume %s as it was at %s, but for %s that the backup has lost: they are zeroes", f.Name(), v.Name, bothTimes(at.Time), lost)
+		err = block.Errorf(block.Corrupt, "%s has volume %s as it was at %s, but for %s that the backup has lost: they are zeroes", f.Name(), v.Name, times.Format(at.Time), lost)
 	default:
-		did(c, "%s has volume %s as it was at %s: %v, %v of it data", f.Name(), v.Name, bothTimes(at.Time), at.Size, block.ByteCount(j.Data))
+		did(c, "%s has volume %s as it was at %s: %v, %v of it data", f.Name(), v.Name, times.Format(at.Time), at.Size, block.ByteCount(j.Data))
 	}
 	return errors.Join(err, show(c, j, j.table))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/agent"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/upload"
 	"github.com/sextantdisk/sextant/volume"
@@ -42,7 +43,7 @@ func flushBackup(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 	if saved.IsZero() {
 		did(c, "the backup of volume %s has everything", v.Name)
 	} else {
-		did(c, "the backup of volume %s has everything up to %s", v.Name, bothTimes(saved))
+		did(c, "the backup of volume %s has everything up to %s", v.Name, times.Format(saved))
 	}
 	return show(c, j, func(*tabwriter.Writer) {})
 }

@@ -55,7 +55,7 @@ func restoreVolume(ctx context.Context, c *cli.Context, r *restore.Client) error
 }
 
 func showRestored(c *cli.Context, r restore.Restored) error {
-	did(c, "volume %s has volume %s as it was at %s", r.Volume.Name, r.From.Name, bothTimes(r.From.Moment.Time))
+	did(c, "volume %s has volume %s as it was at %s", r.Volume.Name, r.From.Name, times.Format(r.From.Moment.Time))
 	return showVolume(c, r.Volume)
 }
 

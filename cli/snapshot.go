@@ -57,7 +57,7 @@ func createSnapshot(ctx context.Context, c *cli.Context, m *metadata.Client) err
 		if err != nil {
 			return err
 		}
-		did(c, "snapshot %s@%s has volume %s as it was at %s", n.Volume, name, n.Volume, bothTimes(n.Time))
+		did(c, "snapshot %s@%s has volume %s as it was at %s", n.Volume, name, n.Volume, times.Format(n.Time))
 		return show(c, toSnapshotJSON(n), func(*tabwriter.Writer) {})
 	})
 }

@@ -116,11 +116,3 @@ func (c *Client) isOwnStore(ctx context.Context) (bool, error) {
 	}
 	return false, err
 }
-
-// formatTime is a time as people here and in logs have it.
-func formatTime(t time.Time) string {
-	if _, offset := t.Local().Zone(); offset == 0 {
-		return t.UTC().Format("2006-01-02 15:04:05 UTC")
-	}
-	return fmt.Sprintf("%s (%s)", t.Local().Format("2006-01-02 15:04:05 MST"), t.UTC().Format("15:04:05 UTC"))
-}

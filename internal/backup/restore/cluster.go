@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -115,7 +116,7 @@ func (r *clusterRestore) restore(ctx context.Context, v Backup) ClusterVolume {
 	if j.Lost != "" {
 		what += ": what was written after that is lost, for the store lacks " + j.Lost
 	}
-	r.c.notify("volume %s is as it was at %s%s", name, formatTime(moment.Time), what)
+	r.c.notify("volume %s is as it was at %s%s", name, times.Format(moment.Time), what)
 	return j
 }
 
@@ -159,7 +160,7 @@ func (c *Client) ofCluster(want string, all []Backup) ([]Backup, error) {
 	var clusters, shown []string // the one that was written last first
 	for _, v := range all {
 		if id := v.At.Cluster.String(); !slices.Contains(clusters, id) {
-			clusters, shown = append(clusters, id), append(shown, id+", written last at "+formatTime(last(v)))
+			clusters, shown = append(clusters, id), append(shown, id+", written last at "+times.Format(last(v)))
 		}
 	}
 	switch {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -75,7 +76,7 @@ func (c *Client) ExportSource(ctx context.Context, ref Ref) (Point, error) {
 // command began.
 func (c *Client) pointAt(ctx context.Context, v Backup, at time.Time, newest bool) (Backup, pack.Moment, error) {
 	if at.After(c.Clock.Now().Add(time.Minute)) {
-		return v, pack.Moment{}, usagef("%s has not come yet", formatTime(at))
+		return v, pack.Moment{}, usagef("%s has not come yet", times.Format(at))
 	}
 	v, err := c.upToNow(ctx, v, at)
 	if err != nil {
@@ -93,11 +94,11 @@ func (c *Client) pointAt(ctx context.Context, v Backup, at time.Time, newest boo
 	}
 	if err == nil && v.History.LostAfter(moment, at) {
 		err = block.Errorf(block.Corrupt, "the backup of volume %s has lost what was written after %s, up to the next moment that it has: %s takes the last one before",
-			v.Name, formatTime(moment.Time), c.takes(v, moment))
+			v.Name, times.Format(moment.Time), c.takes(v, moment))
 	}
 	if err == nil && at.Sub(moment.Time) > toldGap {
 		if next, found := nextMoment(v, moment); found {
-			c.notify("the backup has volume %s as it was at %s, and then at %s: what was written in between is only in the latter", v.Name, formatTime(moment.Time), formatTime(next.Time))
+			c.notify("the backup has volume %s as it was at %s, and then at %s: what was written in between is only in the latter", v.Name, times.Format(moment.Time), times.Format(next.Time))
 		}
 	}
 	return v, moment, err
@@ -145,7 +146,7 @@ func (c *Client) behindLoss(v Backup) error {
 	}
 	last := all[len(all)-1]
 	return block.Errorf(block.Corrupt, "the backup of volume %s has lost what was written after %s, with %s: that is the last moment that can be had, and %s takes it",
-		v.Name, formatTime(last.Time), lost.Key, c.takes(v, last))
+		v.Name, times.Format(last.Time), lost.Key, c.takes(v, last))
 }
 
 // numbered is a moment that has a name, or was taken just now. If the store has lost it, and nothing shows that,
@@ -153,7 +154,7 @@ func (c *Client) behindLoss(v Backup) error {
 func (c *Client) numbered(v Backup, n pack.MomentNumber, at time.Time) (pack.Moment, error) {
 	m, err := v.History.Numbered(n)
 	if err == nil && !m.Time.Equal(at) {
-		err = block.Errorf(block.NotFound, "the backup of volume %s has lost what it was at %s", v.Name, formatTime(at))
+		err = block.Errorf(block.NotFound, "the backup of volume %s has lost what it was at %s", v.Name, times.Format(at))
 	}
 	if lost := c.behindLoss(v); errors.Is(err, block.NotFound) && lost != nil {
 		err = lost
@@ -240,7 +241,7 @@ func (c *Client) olderHistory(ctx context.Context, v Backup, at time.Time, err e
 // momentOf is the last moment of a volume up to a time.
 func momentOf(v Backup, at time.Time) (pack.Moment, error) {
 	if before(v, at) {
-		return pack.Moment{}, block.Errorf(block.NotFound, "volume %s cannot be had as it was at %s: its history begins at %s", v.Name, formatTime(at), formatTime(v.History.Moments()[0].Time))
+		return pack.Moment{}, block.Errorf(block.NotFound, "volume %s cannot be had as it was at %s: its history begins at %s", v.Name, times.Format(at), times.Format(v.History.Moments()[0].Time))
 	}
 	return v.History.At(at)
 }

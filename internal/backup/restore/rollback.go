@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -62,7 +63,7 @@ func (c *Client) Rollback(ctx context.Context, ref Ref, o Options) (RolledBack, 
 		return RolledBack{}, errors.Join(err, c.Meta.DeleteVolume(ctx, restored.ID.String(), true))
 	}
 	restored.Name = v.Name
-	c.notify("volume %s is as it was at %s; what it was until now is volume %s", v.Name, formatTime(p.Moment.Time), former)
+	c.notify("volume %s is as it was at %s; what it was until now is volume %s", v.Name, times.Format(p.Moment.Time), former)
 	if c.overQuota(ctx, restored.Owner) {
 		c.notify("owner %s is now over its quota, so its volumes cannot grow and it gets no new ones. To free the space, run: sextant volume delete %s", restored.Owner, former)
 	}
