@@ -34,7 +34,11 @@ func Main(version string, args []string, stdout, stderr io.Writer) int {
 		err = app.RunContext(ctx, args)
 	}
 	if err != nil {
-		fmt.Fprintf(stderr, "sextant: %v\n", err)
+		message := err.Error()
+		if ctx.Err() != nil { // a signal
+			message = strings.ReplaceAll(message, context.Canceled.Error(), "interrupted")
+		}
+		fmt.Fprintf(stderr, "sextant: %s\n", message)
 	}
 	var usage usageError
 	if errors.As(err, &usage) {

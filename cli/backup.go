@@ -32,7 +32,7 @@ func backupCommand() *cli.Command {
 				Flags: adminFlags(
 					storeFlag(),
 					stringFlag("time", "now", times.Forms),
-					stringFlag("to", "", "the image's file; it must not exist"),
+					stringFlag("to", "", "the image's file, which must not exist; - is standard output"),
 					withFlag(),
 					boolFlag("damaged-as-zeroes", "write the image even if the store has lost some of its blocks: these are zeroes, and are named"),
 				),
@@ -89,7 +89,7 @@ func listBackups(ctx context.Context, c *cli.Context, r *restore.Client) error {
 		for _, j := range all {
 			from, to := "–", "–"
 			if j.First != nil {
-				from, to = j.First.Local().Format(time.DateTime), j.Last.Local().Format(time.DateTime)
+				from, to = times.Column(*j.First), times.Column(*j.Last)
 			}
 			cells := []any{j.Name, j.ID, block.ByteCount(j.Size), from, to, j.Moments}
 			if j.Deleted {

@@ -1,30 +1,27 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
-	"slices"
-	"sync"
+	"os/signal"
+	"syscall"
 	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/times"
-	"github.com/sextantdisk/sextant/s3sync/pack"
-	"github.com/sextantdisk/sextant/s3sync/view"
+	"github.com/sextantdisk/sextant/internal/wholefile"
 )
 
-// groupsAtOnce is how many groups of an image are read at a time.
-const groupsAtOnce = 4
+// standardOutput is the value of --to that streams the image.
+const standardOutput = "-"
 
 type exportJSON struct {
-	File    string      `json:"file"` // empty: it was not left there, for something is lost
+	File    string      `json:"file"` // empty if no file was created, because the backup has lost data
 	Volume  string      `json:"volume"`
 	ID      string      `json:"id"`
 	Time    time.Time   `json:"time"`
@@ -33,44 +30,63 @@ type exportJSON struct {
 	Damaged []rangeJSON `json:"damaged"`
 }
 
-// rangeJSON is bytes of a volume that its backup has lost.
+// rangeJSON is a range of a volume that its backup has lost.
 type rangeJSON struct {
 	Offset uint64 `json:"offset"`
 	Length uint64 `json:"length"`
 	Error  string `json:"error"`
 }
 
+// untilHangup returns a context that SIGHUP cancels, so that a command can clean up when its terminal
+// closes. Under nohup the signal stays ignored.
+func untilHangup(ctx context.Context) (context.Context, context.CancelFunc) {
+	if signal.Ignored(syscall.SIGHUP) {
+		return context.WithCancel(ctx)
+	}
+	return signal.NotifyContext(ctx, syscall.SIGHUP)
+}
+
 // exportBackup is 'backup export'.
 func exportBackup(ctx context.Context, c *cli.Context, r *restore.Client) error {
-	if c.String("to") == "" {
-		return usagef(c, "--to must name the image's file")
+	to, export, left := c.String("to"), exportFile, c.String("to")+" was not created"
+	if to == "" {
+		return usagef(c, "--to must name the image's file, or be - for standard output")
+	}
+	if to == standardOutput {
+		if f, ok := c.App.Writer.(*os.File); ok && isTerminal(f) {
+			return usagef(c, "--to - writes the image to standard output, which is a terminal. Redirect it, or name a file")
+		}
+		to, export, left = "standard output", exportStream, "the image on standard output is incomplete"
 	}
 	ref, err := parseRef(c, c.Args().First())
 	if err != nil {
 		return err
 	}
-	v, err := r.ExportSource(ctx, ref)
-	if err != nil {
-		return err
+	ctx, stop := untilHangup(ctx)
+	defer stop()
+	image, err := r.Image(ctx, ref)
+	var lost []restore.LostRange
+	if err == nil {
+		lost, err = export(ctx, c, image)
 	}
-	at := v.Moment
-	f, err := os.OpenFile(c.String("to"), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	j := exportJSON{File: f.Name(), Volume: v.Name, ID: v.At.ID.String(), Time: at.Time, Size: uint64(at.Size)}
-	err = errors.Join(j.write(c, f, v.History, at), f.Close())
-	lost := block.Counted(len(j.Damaged), "range")
-	switch keep := len(j.Damaged) == 0 || c.Bool("damaged-as-zeroes"); {
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return block.Errorf(block.Unavailable, "the export was interrupted, and %s. Run the command again to start over", left)
 	case err != nil:
-		return errors.Join(err, os.Remove(f.Name()))
-	case !keep:
-		j.File = ""
-		err = errors.Join(block.Errorf(block.Corrupt, "the backup has lost %s of volume %s as it was at %s: --damaged-as-zeroes writes the rest; an earlier --time may be whole, 'sextant backup verify' tells", lost, v.Name, times.Format(at.Time)), os.Remove(f.Name()))
-	case len(j.Damaged) > 0:
-		err = block.Errorf(block.Corrupt, "%s has volume %s as it was at %s, but for %s that the backup has lost: they are zeroes", f.Name(), v.Name, times.Format(at.Time), lost)
+		return err
+	}
+	j := exportJSON{File: c.String("to"), Volume: image.Name, ID: image.At.ID.String(), Time: image.Moment.Time, Size: uint64(image.Moment.Size), Data: uint64(image.Data), Damaged: []rangeJSON{}}
+	for _, x := range lost {
+		j.Damaged = append(j.Damaged, rangeJSON{uint64(x.Offset), uint64(x.Length), x.Err.Error()})
+	}
+	switch at, ranges := times.Format(j.Time), block.Counted(len(lost), "range"); {
+	case len(lost) == 0:
+		did(c, "%s has volume %s as it was at %s: %v, %v of it data", to, j.Volume, at, image.Moment.Size, image.Data)
+	case c.Bool("damaged-as-zeroes"):
+		err = block.Errorf(block.Corrupt, "%s has volume %s as it was at %s, but for %s that the backup has lost: they are zeroes", to, j.Volume, at, ranges)
 	default:
-		did(c, "%s has volume %s as it was at %s: %v, %v of it data", f.Name(), v.Name, times.Format(at.Time), at.Size, block.ByteCount(j.Data))
+		j.File = ""
+		err = block.Errorf(block.Corrupt, "the backup has lost %s of volume %s as it was at %s: --damaged-as-zeroes writes the rest; %s.\nAn earlier --time may be intact. To find one, run: sextant backup verify %s", ranges, j.Volume, at, left, j.ID)
 	}
 	return errors.Join(err, show(c, j, j.table))
 }
@@ -84,60 +100,45 @@ func (j *exportJSON) table(w *tabwriter.Writer) {
 	}
 }
 
-// write writes a volume to a file, which stays thin where nothing is, and notes what cannot be read.
-func (j *exportJSON) write(c *cli.Context, f *os.File, h *view.History, at pack.Moment) error {
-	v, err := h.View(at)
+// exportFile writes a sparse file, which gets its name only when it is complete.
+func exportFile(ctx context.Context, c *cli.Context, image *restore.Image) (lost []restore.LostRange, err error) {
+	f, err := wholefile.Create(c.String("to"))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var mu sync.Mutex
-	var gaps []view.Gap
-	v = v.Despite(func(g view.Gap) {
-		mu.Lock()
-		defer mu.Unlock()
-		gaps = append(gaps, g)
-	})
-	size, err := v.Bytes()
-	if err != nil {
-		return err
+	if f.Replaced {
+		did(c, "deleted the incomplete file %s, which an earlier export had left", f.Name())
 	}
-	gaps, j.Data = nil, uint64(size) // Group finds them again
-	p := showTransfer(c, "writing "+f.Name(), size)
+	p := showTransfer(c, "writing "+c.String("to"), image.Data)
 	defer p.end()
-	if err := f.Truncate(int64(at.Size)); err != nil {
-		return err
+	if err = f.Truncate(int64(image.Moment.Size)); err == nil {
+		lost, err = image.Write(ctx, f, p.add)
 	}
-	groups, err := v.Groups()
-	if err != nil {
-		return err
+	if err != nil || len(lost) > 0 && !c.Bool("damaged-as-zeroes") {
+		return lost, errors.Join(err, f.Discard())
 	}
-	tasks, ctx := errgroup.WithContext(c.Context)
-	tasks.SetLimit(groupsAtOnce)
-	for _, g := range groups {
-		tasks.Go(func() error {
-			return v.Group(g, func(first block.Index, data []byte) error {
-				p.add(block.ByteCount(len(data)))
-				_, err := f.WriteAt(data, int64(g)*int64(v.GroupSize)+int64(first)*block.Size)
-				return errors.Join(err, ctx.Err())
-			})
-		})
-	}
-	err = errors.Join(tasks.Wait(), f.Sync())
-	j.Damaged = ranges(gaps, v.GroupSize)
-	return err
+	return lost, f.Commit()
 }
 
-// ranges are gaps as ranges of a volume with groups of a size, rising.
-func ranges(gaps []view.Gap, size block.ByteCount) []rangeJSON {
-	slices.SortFunc(gaps, func(a, b view.Gap) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Block, b.Block)) })
-	all := []rangeJSON{}
-	for _, g := range gaps {
-		r := rangeJSON{uint64(g.Group)*uint64(size) + uint64(g.Block)*block.Size, uint64(g.Count) * block.Size, g.Err.Error()}
-		if k := len(all) - 1; k >= 0 && all[k].Offset+all[k].Length == r.Offset {
-			all[k].Length += r.Length
-			continue
-		}
-		all = append(all, r)
+// exportStream writes the image to standard output, and redirects the command's report to standard error.
+func exportStream(ctx context.Context, c *cli.Context, image *restore.Image) ([]restore.LostRange, error) {
+	out := c.App.Writer
+	c.App.Writer = c.App.ErrWriter
+	p := showTransfer(c, "writing to standard output", image.Moment.Size)
+	defer p.end()
+	type result struct {
+		lost []restore.LostRange
+		err  error
 	}
-	return all
+	done := make(chan result, 1)
+	go func() { // a write to a full pipe cannot be canceled, and must not keep the process alive
+		lost, err := image.Stream(ctx, out, c.Bool("damaged-as-zeroes"), p.add)
+		done <- result{lost, err}
+	}()
+	select {
+	case r := <-done:
+		return r.lost, r.err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }

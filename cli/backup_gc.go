@@ -12,6 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/upload"
 )
@@ -62,7 +63,7 @@ func ageBackups(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		for _, j := range all {
 			until, note := "–", ""
 			if j.Until != nil {
-				until = j.Until.Local().Format(time.DateTime)
+				until = times.Column(*j.Until)
 			}
 			switch {
 			case j.Whole && c.Bool("dry-run"):

@@ -93,7 +93,7 @@ func listSnapshots(c *cli.Context) error {
 		return show(c, all, func(w *tabwriter.Writer) {
 			row(w, "SNAPSHOT", "TIME")
 			for _, n := range all {
-				row(w, n.Volume+"@"+n.Name, n.Time.Local().Format(time.DateTime))
+				row(w, n.Volume+"@"+n.Name, times.Column(n.Time))
 			}
 		})
 	})(c)

@@ -75,6 +75,8 @@ var table = map[string]place{
 		why: "time as an interface; the only place that reads the machine's clock for the core; unix: CLOCK_BOOTTIME"},
 	"internal/tunnel": {level: 0, why: "both ends of a relayed connection copy bytes in the same way"},
 	"internal/times":  {level: 0, may: []string{"internal/block"}, why: "times as people type them, in commands and on pages"},
+	"internal/wholefile": {level: 0, may: []string{"internal/block"}, third: []string{unixPath},
+		why: "an exported image must not look complete before it is"},
 	"internal/invariant": {level: 0, may: []string{"internal/block"},
 		why: "assertions are called from everywhere"},
 	"internal/mutant":      {level: 0, pure: false, why: "a rule can be broken anywhere"},

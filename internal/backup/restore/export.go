@@ -1,0 +1,164 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+const (
+	// exportGroups is how many groups Image.Write reads concurrently.
+	exportGroups = 4
+	// streamStep is how much Image.Stream reads at a time.
+	streamStep = 16 * block.MiB
+)
+
+// Image is the content of a volume at a restore point. Call Write or Stream once.
+type Image struct {
+	Point
+	// Data is how many of its bytes the store has. The others are zeroes.
+	Data block.ByteCount
+
+	view *view.View
+	mu   sync.Mutex
+	gaps []view.Gap
+}
+
+// LostRange is a part of an image that the store has lost.
+type LostRange struct {
+	Offset, Length block.ByteCount
+	Err            error
+}
+
+// Image opens a restore point for export.
+func (c *Client) Image(ctx context.Context, ref Ref) (*Image, error) {
+	p, err := c.ExportSource(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	v, err := p.History.View(p.Moment)
+	if err != nil {
+		return nil, err
+	}
+	im := &Image{Point: p}
+	im.view = v.Despite(im.noteGap)
+	im.Data, err = im.view.Bytes()
+	im.gaps = nil // reading finds them again
+	return im, err
+}
+
+func (im *Image) noteGap(g view.Gap) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	im.gaps = append(im.gaps, g)
+}
+
+func (im *Image) offset(g block.PGIndex, b block.Index) block.ByteCount {
+	return block.ByteCount(g)*im.view.GroupSize + block.ByteCount(b)*block.Size
+}
+
+// Write writes the image's data to w, concurrently and in any order. It skips zeroes and lost ranges.
+func (im *Image) Write(ctx context.Context, w io.WriterAt, progress func(block.ByteCount)) ([]LostRange, error) {
+	groups, err := im.view.Groups()
+	if err != nil {
+		return nil, err
+	}
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.SetLimit(exportGroups)
+	for _, g := range groups {
+		tasks.Go(func() error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return im.view.Group(g, func(first block.Index, data []byte) error {
+				progress(block.ByteCount(len(data)))
+				_, err := w.WriteAt(data, int64(im.offset(g, first)))
+				return cmp.Or(err, ctx.Err())
+			})
+		})
+	}
+	err = tasks.Wait()
+	return im.lost(), err
+}
+
+// errLost stops a stream at a lost range.
+var errLost = errors.New("a range is lost")
+
+// Stream writes every byte of the image to w, in order. Lost ranges are zeroes if pastDamage is set.
+// Otherwise the stream ends before the first one, so it is shorter than the volume.
+func (im *Image) Stream(ctx context.Context, w io.Writer, pastDamage bool, progress func(block.ByteCount)) ([]LostRange, error) {
+	buffer := make([]byte, min(streamStep, im.view.GroupSize))
+	var err error
+	for g := block.PGIndex(0); err == nil && im.offset(g, 0) < im.Moment.Size; g++ {
+		err = im.streamGroup(g, buffer, func(data []byte) error {
+			if len(im.gaps) > 0 && !pastDamage {
+				return errLost
+			}
+			progress(block.ByteCount(len(data)))
+			_, err := w.Write(data)
+			return cmp.Or(err, ctx.Err())
+		})
+	}
+	if errors.Is(err, errLost) {
+		err = nil
+	}
+	return im.lost(), err
+}
+
+func (im *Image) streamGroup(g block.PGIndex, buffer []byte, emit func([]byte) error) error {
+	index, err := im.view.Index(g)
+	if err != nil {
+		return err
+	}
+	size := min(im.view.GroupSize, im.Moment.Size-im.offset(g, 0))
+	for done := block.ByteCount(0); done < size; done += block.ByteCount(len(buffer)) {
+		buffer = buffer[:min(block.ByteCount(len(buffer)), size-done)]
+		if err := im.readAroundDamage(index, g, block.Index(done/block.Size), buffer); err != nil {
+			return err
+		}
+		if err := emit(buffer); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readAroundDamage halves an unreadable range until it has found the lost blocks, and zeroes them.
+func (im *Image) readAroundDamage(index *view.Index, g block.PGIndex, first block.Index, to []byte) error {
+	err := index.Read(first, to)
+	if !view.Unreadable(err) {
+		return err
+	}
+	half := len(to) / block.Size / 2
+	if half == 0 {
+		clear(to)
+		im.noteGap(view.Gap{Group: g, Block: first, Count: 1, Err: err})
+		return nil
+	}
+	if err := im.readAroundDamage(index, g, first, to[:half*block.Size]); err != nil {
+		return err
+	}
+	return im.readAroundDamage(index, g, first+block.Index(half), to[half*block.Size:])
+}
+
+// lost returns the gaps in ascending order, with adjacent ones joined.
+func (im *Image) lost() (all []LostRange) {
+	slices.SortFunc(im.gaps, func(a, b view.Gap) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Block, b.Block)) })
+	for _, g := range im.gaps {
+		r := LostRange{im.offset(g.Group, g.Block), block.ByteCount(g.Count) * block.Size, g.Err}
+		if k := len(all) - 1; k >= 0 && all[k].Offset+all[k].Length == r.Offset {
+			all[k].Length += r.Length
+			continue
+		}
+		all = append(all, r)
+	}
+	return all
+}
