@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -42,7 +43,7 @@ func (v Volume) saidKey(folder string) string { return pack.Root(v.Cluster, v.ID
 // was said last first. Error kind: NotFound: the store has nothing of the volume, so nothing is kept. A folder that is not
 // mounted gets nothing by it, either: that would look like the cluster's.
 func (v Volume) say(ctx context.Context, folder string, number uint64, text []byte) error {
-	found, _, err := v.Store.List(ctx, pack.Root(v.Cluster, v.ID), "")
+	found, err := objstore.First(ctx, v.Store, pack.Root(v.Cluster, v.ID), "", 1)
 	if err != nil {
 		return err
 	}
@@ -50,6 +51,18 @@ func (v Volume) say(ctx context.Context, folder string, number uint64, text []by
 		return block.Errorf(block.NotFound, "%s has nothing of volume %v", v.Store, v.ID)
 	}
 	return objstore.Ensure(ctx, v.Store, objstore.Key(fmt.Sprintf("%s%016x", v.saidKey(folder), ^number)), text)
+}
+
+// lastSaid returns the newest object that say has stored in a directory, or the zero Object.
+// It ignores stray files (K40).
+func (v Volume) lastSaid(ctx context.Context, folder string) (objstore.Object, error) {
+	for o, err := range objstore.All(ctx, v.Store, v.saidKey(folder), "") {
+		name := strings.TrimPrefix(string(o.Key), v.saidKey(folder))
+		if err != nil || len(name) == 16 && strings.Trim(name, "0123456789abcdef") == "" {
+			return o, err
+		}
+	}
+	return objstore.Object{}, nil
 }
 
 // SetAccess keeps who may use the volume. Error kind: NotFound: the store has nothing of it.
@@ -69,22 +82,22 @@ func (v Volume) SetKeys(ctx context.Context, revision uint32, wrapped []byte) er
 
 // LastKeys are the newest that SetKeys has kept; nil: none. What was written since may have newer ones.
 func (v Volume) LastKeys(ctx context.Context) ([]byte, error) {
-	found, _, err := v.Store.List(ctx, v.saidKey(keysFolder), "")
-	if err != nil || len(found) == 0 {
+	last, err := v.lastSaid(ctx, keysFolder)
+	if err != nil || last.Key == "" {
 		return nil, err
 	}
-	return v.Store.Get(ctx, found[0].Key, 0, min(found[0].Size, saidMax))
+	return v.Store.Get(ctx, last.Key, 0, min(last.Size, saidMax))
 }
 
 // Access is what SetAccess has kept last; nil: nothing, so there was never a list. Error kinds: Corrupt; those of the
 // store.
 func (v Volume) Access(ctx context.Context) (*Access, error) {
-	found, _, err := v.Store.List(ctx, v.saidKey(accessFolder), "")
-	if err != nil || len(found) == 0 {
+	last, err := v.lastSaid(ctx, accessFolder)
+	if err != nil || last.Key == "" {
 		return nil, err
 	}
 	a := &Access{}
-	if err := v.learn(ctx, found[0], saidMax, "who may use the volume", a); err != nil {
+	if err := v.learn(ctx, last, saidMax, "who may use the volume", a); err != nil {
 		return nil, err
 	}
 	return a, nil

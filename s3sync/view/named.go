@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -63,27 +65,70 @@ func (v Volume) DropName(ctx context.Context, name string) error {
 	return v.Store.Delete(ctx, v.namedKey(name))
 }
 
-// Names are all names of the volume's moments, the oldest moment first.
+// Names returns the volume's snapshots, the oldest first. It ignores files that are not Sextant's
+// (K40). If some snapshots are unreadable, it returns the others together with the error.
 func (v Volume) Names(ctx context.Context) ([]Named, error) {
-	var all []Named
-	after := objstore.Key("")
-	for more := true; more; {
-		var page []objstore.Object
-		var err error
-		if page, more, err = v.Store.List(ctx, string(v.namedKey("")), after); err != nil {
+	var objects []objstore.Object
+	for o, err := range objstore.All(ctx, v.Store, string(v.namedKey("")), "") {
+		if err != nil {
 			return nil, err
 		}
-		for _, o := range page {
-			after = o.Key
-			n := Named{Name: string(o.Key)[strings.LastIndexByte(string(o.Key), '/')+1:]}
-			if err := v.learn(ctx, o, namedMax, "which moment it names", &n); err != nil {
-				return nil, err
+		objects = append(objects, o)
+	}
+	all, errs := make([]Named, len(objects)), make([]error, len(objects))
+	var tasks errgroup.Group
+	tasks.SetLimit(atOnce)
+	for i, o := range objects {
+		tasks.Go(func() error {
+			if all[i], errs[i] = v.readNamed(ctx, o); errors.Is(errs[i], block.NotFound) {
+				errs[i] = nil
 			}
-			all = append(all, n)
+			return nil
+		})
+	}
+	_ = tasks.Wait() // the errors are in errs
+	all = slices.DeleteFunc(all, func(n Named) bool { return n.Name == "" })
+	slices.SortStableFunc(all, func(a, b Named) int { return a.Time.Compare(b.Time) })
+	return all, errors.Join(errs...)
+}
+
+// Name returns one snapshot. Error kinds: NotFound; Corrupt; those of the store.
+func (v Volume) Name(ctx context.Context, name string) (Named, error) {
+	key := v.namedKey(name)
+	found, err := objstore.First(ctx, v.Store, string(key), "", 1)
+	if err != nil {
+		return Named{}, err
+	}
+	if len(found) == 0 || found[0].Key != key {
+		return Named{}, block.Errorf(block.NotFound, "%s has no %s", v.Store, key)
+	}
+	return v.readNamed(ctx, found[0])
+}
+
+// readNamed reads an object in the snapshot directory. Error kinds: NotFound: it was deleted, or
+// is a stray file; Corrupt; those of the store.
+func (v Volume) readNamed(ctx context.Context, o objstore.Object) (Named, error) {
+	n := Named{Name: strings.TrimPrefix(string(o.Key), string(v.namedKey("")))}
+	stray := block.Errorf(block.NotFound, "%s in %s is not a snapshot", o.Key, v.Store)
+	if block.CheckName("snapshot", n.Name) != nil || o.Size > namedMax {
+		return Named{}, stray
+	}
+	var b []byte
+	if o.Size > 0 {
+		var err error
+		if b, err = v.Store.Get(ctx, o.Key, 0, o.Size); err != nil {
+			return Named{}, err
 		}
 	}
-	slices.SortFunc(all, func(a, b Named) int { return a.Time.Compare(b.Time) })
-	return all, nil
+	if json.Unmarshal(b, &n) == nil && n.Moment != 0 {
+		return n, nil
+	}
+	// A stray file such as Thumbs.db can have a valid name, so the content decides. A damaged
+	// snapshot is truncated, zeroed, or still has one of its field names.
+	if bytes.HasPrefix([]byte(`{"moment"`), bytes.TrimRight(b, "\x00")) || bytes.Contains(b, []byte(`"moment"`)) || bytes.Contains(b, []byte(`"time"`)) {
+		return Named{}, block.Errorf(block.Corrupt, "snapshot %s is damaged: %s in %s names no restore point", n.Name, o.Key, v.Store)
+	}
+	return Named{}, stray
 }
 
 // learn reads a small object that tells something in JSON. Error kinds: Corrupt; those of the store.

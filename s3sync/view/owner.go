@@ -34,10 +34,10 @@ func (v Volume) Owner(ctx context.Context) (string, error) {
 }
 
 func (v Volume) lastOwner(ctx context.Context) (last ownerRecord, err error) {
-	found, _, err := v.Store.List(ctx, v.saidKey(ownerFolder), "")
-	if err != nil || len(found) == 0 {
+	o, err := v.lastSaid(ctx, ownerFolder)
+	if err != nil || o.Key == "" {
 		return last, err
 	}
-	err = v.learn(ctx, found[0], saidMax, "who owns the volume", &last)
+	err = v.learn(ctx, o, saidMax, "who owns the volume", &last)
 	return last, err
 }

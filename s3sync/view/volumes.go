@@ -2,42 +2,33 @@ package view
 
 import (
 	"context"
-	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
-	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Volumes finds the volumes of which a store has anything.
+// Volumes returns the volumes that have a directory in a store. It ignores other directories, and
+// the zero ID, which holds a cluster's catalog.
 func Volumes(ctx context.Context, s objstore.Store) ([]Volume, error) {
+	clusters, err := objstore.Dirs(ctx, s, "")
+	if err != nil {
+		return nil, err
+	}
 	var all []Volume
-	for after := objstore.Key(""); ; {
-		page, _, err := s.List(ctx, "", after)
-		if err != nil || len(page) == 0 {
-			return all, err
-		}
-		v, ok := parseRoot(s, string(page[0].Key))
-		if !ok { // somebody else's
-			after = page[0].Key
+	for _, dir := range clusters {
+		cluster, err := block.ParseClusterID(dir)
+		if err != nil || cluster.String() != dir {
 			continue
 		}
-		all = append(all, v)
-		// All of the volume's names have a slash at that place, which 0 follows.
-		after = objstore.Key(strings.TrimSuffix(pack.Root(v.Cluster, v.ID), "/") + "0")
+		volumes, err := objstore.Dirs(ctx, s, dir+"/")
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range volumes {
+			if id, err := block.ParseVolumeID(name); err == nil && id.String() == name && !id.IsZero() {
+				all = append(all, Volume{Store: s, Cluster: cluster, ID: id})
+			}
+		}
 	}
-}
-
-// parseRoot reads the beginning of a key.
-func parseRoot(s objstore.Store, key string) (Volume, bool) {
-	parts := strings.SplitN(key, "/", 3)
-	if len(parts) < 3 {
-		return Volume{}, false
-	}
-	cluster, err := block.ParseClusterID(parts[0])
-	if err != nil {
-		return Volume{}, false
-	}
-	id, err := block.ParseVolumeID(parts[1])
-	return Volume{Store: s, Cluster: cluster, ID: id}, err == nil
+	return all, nil
 }
