@@ -5,8 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -27,24 +25,42 @@ type Listed struct {
 	Size block.ByteCount
 }
 
-// List gives all objects of the volume in a folder, the newest first.
+// List returns the volume's objects in a directory, newest first. It ignores unrecognized files.
 func (v Volume) List(ctx context.Context, f pack.Folder) ([]Listed, error) {
-	var all []Listed
-	after := objstore.Key("")
-	for more := true; more; {
-		var page []objstore.Object
-		var err error
-		if page, more, err = v.Store.List(ctx, pack.Root(v.Cluster, v.ID)+string(f)+"/", after); err != nil {
+	l := listing{volume: v, folder: f}
+	for !l.done {
+		if err := l.next(ctx, objstore.MaxListed); err != nil {
 			return nil, err
 		}
-		for _, o := range page {
-			if n, ok := pack.ParseKey(o.Key); ok {
-				all = append(all, Listed{n, o.Size})
-			}
-			after = o.Key
-		}
 	}
-	return all, nil
+	return l.found, nil
+}
+
+// listing is a directory listing that has been read up to some key.
+type listing struct {
+	volume Volume
+	folder pack.Folder
+	found  []Listed // newest first
+	after  objstore.Key
+	done   bool
+}
+
+// next reads up to n more keys.
+func (l *listing) next(ctx context.Context, n int) error {
+	v := l.volume
+	page, err := objstore.First(ctx, v.Store, pack.Root(v.Cluster, v.ID)+string(l.folder)+"/", l.after, n)
+	if err != nil {
+		return err
+	}
+	for _, o := range page {
+		// The comparison rejects files in subdirectories, such as a NAS keeps for its metadata.
+		if name, ok := pack.ParseKey(o.Key); ok && name.Key(v.Cluster, v.ID, l.folder) == o.Key {
+			l.found = append(l.found, Listed{name, o.Size})
+		}
+		l.after = o.Key
+	}
+	l.done = len(page) < n
+	return nil
 }
 
 // Open opens a pack. It is read with ctx, later, too.
@@ -60,50 +76,6 @@ func (v Volume) Open(ctx context.Context, r *pack.Reader, f pack.Folder, l Liste
 		return nil, block.Errorf(block.Corrupt, "%s says that it is pack %v of volume %v in cluster %v", key, p.Name, p.Volume, p.Cluster)
 	}
 	return p, nil
-}
-
-// State is what counts of a volume in the store.
-type State struct {
-	Manifest *pack.Manifest // the newest one; nil: nothing was merged yet
-	Log      []Listed       // the gateways' packs behind it, the oldest first
-	// Lost is a pack that is gone or damaged: the history ends before it. The zero Name: there is none.
-	Lost pack.Name
-}
-
-// Find reads which packs count.
-func (v Volume) Find(ctx context.Context, r *pack.Reader) (s State, err error) {
-	return newPacks(r).find(ctx, v)
-}
-
-func (p *Packs) find(ctx context.Context, v Volume) (s State, err error) {
-	var all []Listed
-	tasks, both := errgroup.WithContext(ctx)
-	tasks.Go(func() (err error) { s.Manifest, err = v.manifest(both, p.reader); return err })
-	tasks.Go(func() (err error) { all, err = v.List(both, pack.Log); return err })
-	if err := tasks.Wait(); err != nil {
-		return State{}, err
-	}
-	var base pack.Name
-	if s.Manifest != nil {
-		base = s.Manifest.Log
-	}
-	follows := func(l Listed) (pack.Name, error) {
-		first, err := p.open(ctx, v, pack.Log, l)
-		if err != nil {
-			return pack.Name{}, err
-		}
-		return first.Follows, nil
-	}
-	p.openFirst(ctx, v, all, base)
-	found, err := reach(all, base, follows)
-	if err == nil && s.Manifest != nil && (len(found.log) == 0 || found.lost != pack.Name{}) {
-		// The last pack is never merged. If none is left the list may be older than the manifest.
-		if all, err = v.List(ctx, pack.Log); err == nil {
-			found, err = reach(all, base, follows)
-		}
-	}
-	s.Log, s.Lost = found.log, found.lost
-	return s, err
 }
 
 // source is a gateway, for as long as it had the volume.
