@@ -3,11 +3,12 @@ package keep
 import (
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Policy says for how long moments are kept: all of them, then the last one of each day, then the
-// last one of each week.
+// Policy says how far back a volume can be restored: to any second, to the end of each day, and to
+// the end of each week. Days and weeks end at midnight UTC.
 type Policy struct {
 	All, Days, Weeks time.Duration
 }
@@ -22,15 +23,32 @@ func week(t time.Time) int64 { return (t.Unix() - 4*86400) / (7 * 86400) }
 
 func dayOf(t time.Time) int64 { return t.Unix() / 86400 }
 
-// Keep gives those of the moments (rising) that stay. The newest one always does.
+// Longest returns the longest of the three retention periods.
+func (p Policy) Longest() time.Duration { return max(p.All, p.Days, p.Weeks) }
+
+// Expires returns the last time at which the policy needs restore point m, which was the volume's
+// state until end. Age counts from the end, so that a volume that was idle for a year can still be
+// restored to the second before it was overwritten (K36).
+func (p Policy) Expires(m pack.Moment, end time.Time) time.Time {
+	retention := p.All
+	if dayOf(m.Taken()) != dayOf(end) {
+		retention = max(retention, p.Days)
+	}
+	if week(m.Taken()) != week(end) {
+		retention = max(retention, p.Weeks)
+	}
+	if mutant.On(mutant.AgeFromStart) {
+		end = m.Time
+	}
+	return end.Add(retention)
+}
+
+// Keep returns the restore points that have not expired. They must be complete and in order. Each
+// state ends at the next point, and the last one is always kept.
 func (p Policy) Keep(moments []pack.Moment, now time.Time) []pack.Moment {
 	var kept []pack.Moment
 	for i, m := range moments {
-		age, last := now.Sub(m.Time), i == len(moments)-1
-		switch {
-		case last, age <= p.All,
-			age <= p.Days && dayOf(m.Time) != dayOf(moments[i+1].Time),
-			age <= p.Weeks && week(m.Time) != week(moments[i+1].Time):
+		if i == len(moments)-1 || !now.After(p.Expires(m, moments[i+1].Time)) {
 			kept = append(kept, m)
 		}
 	}
