@@ -8,6 +8,43 @@ import (
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
+// BackupState says in one word how a volume's backup is doing (K33).
+type BackupState string
+
+// The states of a backup. Newer clusters may report others.
+const (
+	BackupComplete  BackupState = "complete"  // the volume is detached, and the store has every write
+	BackupRunning   BackupState = "running"   // a gateway has the volume, and uploads its writes
+	BackupPending   BackupState = "pending"   // the store may lack the last writes
+	BackupUnchecked BackupState = "unchecked" // the store has changed, and has yet to be checked
+	BackupDamaged   BackupState = "damaged"   // a repair is owed
+	BackupStopped   BackupState = "stopped"   // an operator has to act first
+)
+
+// VolumeBackup summarizes what the cluster has recorded of a volume's backup.
+type VolumeBackup struct {
+	State BackupState
+	// Restorable is the time of the newest restore point. Checked is when the history was last
+	// compared with the record, and Verified when all its data was last read. Each is zero if never.
+	Restorable, Checked, Verified time.Time
+}
+
+func volumeBackupToPB(b *VolumeBackup) *pb.VolumeBackup {
+	if b == nil {
+		return nil
+	}
+	return &pb.VolumeBackup{State: string(b.State), RestorableNs: timeToPB(b.Restorable), CheckedNs: timeToPB(b.Checked), VerifiedNs: timeToPB(b.Verified)}
+}
+
+func volumeBackupFromPB(p *pb.VolumeBackup) *VolumeBackup {
+	if p == nil {
+		return nil
+	}
+	return &VolumeBackup{
+		State: BackupState(p.GetState()), Restorable: timeFromPB(p.GetRestorableNs()), Checked: timeFromPB(p.GetCheckedNs()), Verified: timeFromPB(p.GetVerifiedNs()),
+	}
+}
+
 // BackupTrouble is why a gateway cannot store backups, or what it has yet to store.
 type BackupTrouble struct {
 	Gateway     GatewayID

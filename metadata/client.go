@@ -45,6 +45,9 @@ type Options struct {
 	Peers *trust.Peers
 	// Dialer, if not nil, opens the connections to members in place of TCP.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
+	// Conn, if not nil, receives the calls for the leader in place of the members, and each call is
+	// made only once. Simulations use it to run a client without a network.
+	Conn grpc.ClientConnInterface
 }
 
 // Client calls the metadata service; its calls are sorted by who makes them.
@@ -134,11 +137,24 @@ func call[Req, Reply any](ctx context.Context, l *link, m method[Req, Reply], re
 	})
 }
 
+// Invoke calls a gRPC method, given by its full name, at the leader. Like every call it is repeated
+// until a leader answers, so the method must be idempotent.
+func (l *link) Invoke(ctx context.Context, method string, req, reply any) error {
+	_, err := callLeader(ctx, l, func(ctx context.Context, conn grpc.ClientConnInterface) (*any, error) {
+		return &reply, conn.Invoke(ctx, method, req, reply)
+	})
+	return err
+}
+
 // invocation makes one call of any service over a connection.
 type invocation[Reply any] func(context.Context, grpc.ClientConnInterface) (*Reply, error)
 
 // callLeader repeats an invocation until the leader has answered it.
 func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply]) (*Reply, error) {
+	if l.opts.Conn != nil {
+		reply, err := invoke(ctx, l.opts.Conn)
+		return reply, FromStatus(err)
+	}
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, l.opts.Timeout)

@@ -34,7 +34,7 @@ func (c *GatewayCalls) OpenVolume(ctx context.Context, r OpenRequest) (Opened, e
 	}
 	opened := Opened{CleanHandover: reply.GetCleanHandover(), FormerFor: time.Duration(min(reply.GetFormerForNs(), math.MaxInt64)), Waiting: reply.GetWaiting(),
 		Attached: AttachedFromPB(reply.GetAttached())}
-	if opened.Volume, err = volumeFromPB(reply.GetVolume()); err != nil {
+	if opened.Volume, err = VolumeFromPB(reply.GetVolume()); err != nil {
 		return Opened{}, err
 	}
 	if opened.Locked = reply.GetLocked(); opened.Locked {

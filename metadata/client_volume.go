@@ -40,7 +40,7 @@ func (c *VolumeCalls) Volumes(ctx context.Context) ([]Volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tried(reply.GetVolumes(), volumeFromPB)
+	return tried(reply.GetVolumes(), VolumeFromPB)
 }
 
 // Volume tells of one volume, given by name or by id in its printed form.
@@ -116,5 +116,5 @@ func volumeOf(reply *pb.VolumeReply, err error) (Volume, error) {
 	if err != nil {
 		return Volume{}, err
 	}
-	return volumeFromPB(reply.GetVolume())
+	return VolumeFromPB(reply.GetVolume())
 }

@@ -67,6 +67,7 @@ type ClusterInfo struct {
 	// has answered, 0 if it is of before level 5.
 	Level, Knows uint32
 	Condition    Condition // of the member that has answered
+	Clock        time.Time // that member's wall clock; zero if it does not know level 7
 }
 
 // VolumeStatus is a volume and what its gateway reports.

@@ -41,11 +41,15 @@ func MemberFromPB(p *pb.Member) (m Member, err error) {
 
 // ClusterInfoToPB translates what anybody may ask.
 func ClusterInfoToPB(i ClusterInfo) *pb.ClusterInfoReply {
-	return &pb.ClusterInfoReply{Cluster: IDToPB(i.Cluster), Format: i.Format, Members: mapped(i.Members, MemberToPB), Level: i.Level, Knows: i.Knows, Condition: conditionToPB(i.Condition)}
+	return &pb.ClusterInfoReply{
+		Cluster: IDToPB(i.Cluster), Format: i.Format, Members: mapped(i.Members, MemberToPB), Level: i.Level, Knows: i.Knows,
+		Condition: conditionToPB(i.Condition), ClockNs: timeToPB(i.Clock),
+	}
 }
 
 func clusterInfoFromPB(p *pb.ClusterInfoReply) (i ClusterInfo, err error) {
 	i.Format, i.Level, i.Knows, i.Condition = p.GetFormat(), p.GetLevel(), p.GetKnows(), conditionFromPB(p.GetCondition())
+	i.Clock = timeFromPB(p.GetClockNs())
 	if i.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
 		return i, err
 	}
@@ -121,7 +125,7 @@ func volumeStatusToPB(v VolumeStatus) *pb.VolumeStatus {
 }
 
 func volumeStatusFromPB(p *pb.VolumeStatus) (v VolumeStatus, err error) {
-	if v.Volume, err = volumeFromPB(p.GetVolume()); err != nil {
+	if v.Volume, err = VolumeFromPB(p.GetVolume()); err != nil {
 		return v, err
 	}
 	v.UnhealthyTotal, v.ChangesTotal = int(p.GetUnhealthyTotal()), int(p.GetChangesTotal())

@@ -19,6 +19,7 @@ func VolumeToPB(v Volume) *pb.Volume {
 		Origin: OriginToPB(v.Origin), Used: (*uint64)(v.Used), MaxSize: uint64(v.MaxSize), TrashNs: int64(v.Trash), Owner: string(v.Owner), Iops: uint64(v.Limits.IOPS), Bandwidth: uint64(v.Limits.Bandwidth),
 		Access: AccessToPB(v.Access), AccessWaits: v.AccessWaits,
 		Keys: KeysToPB(v.Keys), Rewritten: uint64(v.Rewritten), Stored: v.Stored, KeysSince: uint32(v.KeysSince),
+		Backup: volumeBackupToPB(v.Backup),
 	}
 }
 
@@ -36,7 +37,7 @@ func OriginToPB(o *Origin) *pb.Origin {
 	}
 	return &pb.Origin{
 		Store: o.Store, Cluster: IDToPB(o.Cluster), Volume: IDToPB(o.Volume), Name: o.Name, Moment: uint64(o.Moment), TimeNs: o.Time.UnixNano(),
-		Brought: o.Brought, Loose: o.Loose,
+		Brought: o.Brought, Loose: o.Loose, Lsn: uint64(o.LSN),
 	}
 }
 
@@ -47,7 +48,7 @@ func OriginFromPB(p *pb.Origin) (*Origin, error) {
 	}
 	o := &Origin{
 		Store: p.GetStore(), Name: p.GetName(), Moment: block.MomentNumber(p.GetMoment()), Time: time.Unix(0, p.GetTimeNs()).UTC(),
-		Brought: p.GetBrought(), Loose: p.GetLoose(),
+		Brought: p.GetBrought(), Loose: p.GetLoose(), LSN: block.LSN(p.GetLsn()),
 	}
 	if len(o.Store) > MaxText || len(o.Name) > MaxText {
 		return nil, block.Errorf(block.Invalid, "the origin of a volume has names longer than %d bytes", MaxText)
@@ -60,7 +61,8 @@ func OriginFromPB(p *pb.Origin) (*Origin, error) {
 	return o, err
 }
 
-func volumeFromPB(p *pb.Volume) (v Volume, err error) {
+// VolumeFromPB translates and checks a volume.
+func VolumeFromPB(p *pb.Volume) (v Volume, err error) {
 	if p == nil {
 		return v, block.Errorf(block.Invalid, "there is no volume")
 	}
@@ -74,6 +76,7 @@ func volumeFromPB(p *pb.Volume) (v Volume, err error) {
 		Used: (*block.ByteCount)(p.Used), MaxSize: block.ByteCount(p.GetMaxSize()), Trash: time.Duration(p.GetTrashNs()),
 		Limits: limitsFromPB(p), Owner: Owner(p.GetOwner()), Access: AccessFromPB(p.GetAccess()), AccessWaits: p.GetAccessWaits(),
 		Keys: KeysFromPB(p.GetKeys()), Rewritten: block.ByteCount(p.GetRewritten()), Stored: p.GetStored(), KeysSince: block.VolumeEpoch(p.GetKeysSince()),
+		Backup: volumeBackupFromPB(p.GetBackup()),
 	}
 	if v.ID, err = IDFromPB[block.VolumeID]("volume", p.GetId()); err != nil {
 		return v, err

@@ -41,7 +41,7 @@ func OpenCard(b []byte) (c Card, err error) {
 	if err := proto.Unmarshal(b, p); err != nil {
 		return c, block.Wrap(block.Corrupt, err, "a card of %d bytes", len(b))
 	}
-	if c.Volume, err = volumeFromPB(p.GetVolume()); err != nil {
+	if c.Volume, err = VolumeFromPB(p.GetVolume()); err != nil {
 		return c, block.Wrap(block.Corrupt, err, "a card of %d bytes", len(b))
 	}
 	page, err := pgPageFromPB(p.GetGroup())

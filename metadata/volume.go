@@ -209,6 +209,8 @@ type Volume struct {
 	// AccessWaits is set until the last change of Access is in force: a removed client may still
 	// write (U3), or the gateway that holds the lease has not applied the list yet.
 	AccessWaits bool
+	// Backup is nil if the volume is not backed up, or the cluster is below level 7.
+	Backup *VolumeBackup
 }
 
 // Limits are what a volume's clients may do in a second, all together (H25); 0: anything.
@@ -251,6 +253,8 @@ type Origin struct {
 	Brought bool
 	// Loose: nothing keeps the moment; whoever makes the volume brings all over at once.
 	Loose bool
+	// LSN is that of the restore point (K32). It is 0 if the volume was created below level 7.
+	LSN block.LSN
 }
 
 // UnfinishedName ends the name of a volume that cannot be used before it has all its data: it gets its

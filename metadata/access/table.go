@@ -91,7 +91,15 @@ var otherServices = map[string][]trust.Role{
 	pb.Gateways_ReportGateway_FullMethodName: writers,
 	pb.Gateways_RemoveGateway_FullMethodName: admins,
 	pb.Relay_Relay_FullMethodName:            table["ClusterInfo"], // the leader checks the relayed calls (L14)
+
+	// These are spelled out so that clients need not link the backup's messages.
+	backups + "Poll":       writers,
+	backups + "Get":        and(readers, trust.Gateway),
+	backups + "Change":     writers,
+	backups + "Administer": admins,
 }
+
+const backups = "/sextant.backup.v1.Backups/"
 
 // health is what probes call; the zero service is for whoever has a certificate.
 const health = "/grpc.health.v1.Health/"
@@ -160,6 +168,8 @@ func claims(req any) []claim {
 		return all
 	case *pb.ReportGatewayRequest:
 		return []claim{{aGateway, r.GetGateway()}}
+	case interface{ ClaimedGateway() string }:
+		return []claim{{aGateway, r.ClaimedGateway()}}
 	case *pb.NoteBackupRequest:
 		return []claim{{aGateway, r.GetGateway()}}
 	}

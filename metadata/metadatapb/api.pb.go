@@ -2965,22 +2965,23 @@ type Volume struct {
 	Pgs                uint32                 `protobuf:"varint,15,opt,name=pgs,proto3" json:"pgs,omitempty"` // placed
 	Version            uint64                 `protobuf:"varint,16,opt,name=version,proto3" json:"version,omitempty"`
 	// What only the leader's memory knows.
-	Leased        bool        `protobuf:"varint,17,opt,name=leased,proto3" json:"leased,omitempty"`
-	LeaseAgeNs    int64       `protobuf:"varint,18,opt,name=lease_age_ns,json=leaseAgeNs,proto3" json:"lease_age_ns,omitempty"`
-	Unsaved       bool        `protobuf:"varint,19,opt,name=unsaved,proto3" json:"unsaved,omitempty"` // it is not backed up
-	Origin        *Origin     `protobuf:"bytes,20,opt,name=origin,proto3" json:"origin,omitempty"`
-	Used          *uint64     `protobuf:"varint,21,opt,name=used,proto3,oneof" json:"used,omitempty"`                // bytes, once; missing: the leader has not heard them yet
-	MaxSize       uint64      `protobuf:"varint,22,opt,name=max_size,json=maxSize,proto3" json:"max_size,omitempty"` // up to which it grows by itself; 0: it does not
-	Iops          uint64      `protobuf:"varint,23,opt,name=iops,proto3" json:"iops,omitempty"`                      // 0: no limit
-	Bandwidth     uint64      `protobuf:"varint,24,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`            // bytes a second; 0: no limit
-	Owner         string      `protobuf:"bytes,25,opt,name=owner,proto3" json:"owner,omitempty"`
-	TrashNs       int64       `protobuf:"varint,26,opt,name=trash_ns,json=trashNs,proto3" json:"trash_ns,omitempty"`             // for how long it can still be had back, if it was deleted
-	Access        *Access     `protobuf:"bytes,27,opt,name=access,proto3" json:"access,omitempty"`                               // missing: everybody may use it
-	AccessWaits   bool        `protobuf:"varint,28,opt,name=access_waits,json=accessWaits,proto3" json:"access_waits,omitempty"` // clients that may not use it any more may still do so
-	Keys          *VolumeKeys `protobuf:"bytes,40,opt,name=keys,proto3" json:"keys,omitempty"`                                   // missing: it is not encrypted
-	Rewritten     uint64      `protobuf:"varint,41,opt,name=rewritten,proto3" json:"rewritten,omitempty"`                        // all data before this byte has the newest data key
-	Stored        bool        `protobuf:"varint,42,opt,name=stored,proto3" json:"stored,omitempty"`                              // a backup may have data of it
-	KeysSince     uint32      `protobuf:"varint,43,opt,name=keys_since,json=keysSince,proto3" json:"keys_since,omitempty"`       // copies that were last written in this epoch or before may need data keys that are gone
+	Leased        bool          `protobuf:"varint,17,opt,name=leased,proto3" json:"leased,omitempty"`
+	LeaseAgeNs    int64         `protobuf:"varint,18,opt,name=lease_age_ns,json=leaseAgeNs,proto3" json:"lease_age_ns,omitempty"`
+	Unsaved       bool          `protobuf:"varint,19,opt,name=unsaved,proto3" json:"unsaved,omitempty"` // it is not backed up
+	Origin        *Origin       `protobuf:"bytes,20,opt,name=origin,proto3" json:"origin,omitempty"`
+	Used          *uint64       `protobuf:"varint,21,opt,name=used,proto3,oneof" json:"used,omitempty"`                // bytes, once; missing: the leader has not heard them yet
+	MaxSize       uint64        `protobuf:"varint,22,opt,name=max_size,json=maxSize,proto3" json:"max_size,omitempty"` // up to which it grows by itself; 0: it does not
+	Iops          uint64        `protobuf:"varint,23,opt,name=iops,proto3" json:"iops,omitempty"`                      // 0: no limit
+	Bandwidth     uint64        `protobuf:"varint,24,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`            // bytes a second; 0: no limit
+	Owner         string        `protobuf:"bytes,25,opt,name=owner,proto3" json:"owner,omitempty"`
+	TrashNs       int64         `protobuf:"varint,26,opt,name=trash_ns,json=trashNs,proto3" json:"trash_ns,omitempty"`             // for how long it can still be had back, if it was deleted
+	Access        *Access       `protobuf:"bytes,27,opt,name=access,proto3" json:"access,omitempty"`                               // missing: everybody may use it
+	AccessWaits   bool          `protobuf:"varint,28,opt,name=access_waits,json=accessWaits,proto3" json:"access_waits,omitempty"` // clients that may not use it any more may still do so
+	Keys          *VolumeKeys   `protobuf:"bytes,40,opt,name=keys,proto3" json:"keys,omitempty"`                                   // missing: it is not encrypted
+	Rewritten     uint64        `protobuf:"varint,41,opt,name=rewritten,proto3" json:"rewritten,omitempty"`                        // all data before this byte has the newest data key
+	Stored        bool          `protobuf:"varint,42,opt,name=stored,proto3" json:"stored,omitempty"`                              // a backup may have data of it
+	KeysSince     uint32        `protobuf:"varint,43,opt,name=keys_since,json=keysSince,proto3" json:"keys_since,omitempty"`       // copies that were last written in this epoch or before may need data keys that are gone
+	Backup        *VolumeBackup `protobuf:"bytes,50,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent: it is not backed up, or the cluster is below level 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3239,6 +3240,82 @@ func (x *Volume) GetKeysSince() uint32 {
 	return 0
 }
 
+func (x *Volume) GetBackup() *VolumeBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+// VolumeBackup summarizes a volume's backup record (K33).
+type VolumeBackup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	RestorableNs  int64                  `protobuf:"varint,2,opt,name=restorable_ns,json=restorableNs,proto3" json:"restorable_ns,omitempty"`
+	CheckedNs     int64                  `protobuf:"varint,3,opt,name=checked_ns,json=checkedNs,proto3" json:"checked_ns,omitempty"`
+	VerifiedNs    int64                  `protobuf:"varint,4,opt,name=verified_ns,json=verifiedNs,proto3" json:"verified_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeBackup) Reset() {
+	*x = VolumeBackup{}
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeBackup) ProtoMessage() {}
+
+func (x *VolumeBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeBackup.ProtoReflect.Descriptor instead.
+func (*VolumeBackup) Descriptor() ([]byte, []int) {
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *VolumeBackup) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *VolumeBackup) GetRestorableNs() int64 {
+	if x != nil {
+		return x.RestorableNs
+	}
+	return 0
+}
+
+func (x *VolumeBackup) GetCheckedNs() int64 {
+	if x != nil {
+		return x.CheckedNs
+	}
+	return 0
+}
+
+func (x *VolumeBackup) GetVerifiedNs() int64 {
+	if x != nil {
+		return x.VerifiedNs
+	}
+	return 0
+}
+
 // Access says who may use a volume over NBD (C9).
 type Access struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3252,7 +3329,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3264,7 +3341,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[36]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3277,7 +3354,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{36}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Access) GetNumber() uint64 {
@@ -3318,7 +3395,7 @@ type AllowedClient struct {
 
 func (x *AllowedClient) Reset() {
 	*x = AllowedClient{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3407,7 @@ func (x *AllowedClient) String() string {
 func (*AllowedClient) ProtoMessage() {}
 
 func (x *AllowedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[37]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3420,7 @@ func (x *AllowedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowedClient.ProtoReflect.Descriptor instead.
 func (*AllowedClient) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{37}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AllowedClient) GetClient() string {
@@ -3378,7 +3455,7 @@ type VolumeKeys struct {
 
 func (x *VolumeKeys) Reset() {
 	*x = VolumeKeys{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3390,7 +3467,7 @@ func (x *VolumeKeys) String() string {
 func (*VolumeKeys) ProtoMessage() {}
 
 func (x *VolumeKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[38]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3403,7 +3480,7 @@ func (x *VolumeKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeKeys.ProtoReflect.Descriptor instead.
 func (*VolumeKeys) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{38}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *VolumeKeys) GetRevision() uint32 {
@@ -3467,7 +3544,7 @@ type KeyHolder struct {
 
 func (x *KeyHolder) Reset() {
 	*x = KeyHolder{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3556,7 @@ func (x *KeyHolder) String() string {
 func (*KeyHolder) ProtoMessage() {}
 
 func (x *KeyHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[39]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3569,7 @@ func (x *KeyHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHolder.ProtoReflect.Descriptor instead.
 func (*KeyHolder) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{39}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *KeyHolder) GetNumber() uint32 {
@@ -3534,13 +3611,14 @@ type Origin struct {
 	TimeNs        int64                  `protobuf:"varint,6,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
 	Brought       bool                   `protobuf:"varint,7,opt,name=brought,proto3" json:"brought,omitempty"` // the volume has all its data
 	Loose         bool                   `protobuf:"varint,8,opt,name=loose,proto3" json:"loose,omitempty"`     // nothing keeps the moment for it
+	Lsn           uint64                 `protobuf:"varint,9,opt,name=lsn,proto3" json:"lsn,omitempty"`         // of the restore point (K32); 0 below level 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Origin) Reset() {
 	*x = Origin{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3552,7 +3630,7 @@ func (x *Origin) String() string {
 func (*Origin) ProtoMessage() {}
 
 func (x *Origin) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[40]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3565,7 +3643,7 @@ func (x *Origin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Origin.ProtoReflect.Descriptor instead.
 func (*Origin) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{40}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Origin) GetStore() string {
@@ -3624,6 +3702,13 @@ func (x *Origin) GetLoose() bool {
 	return false
 }
 
+func (x *Origin) GetLsn() uint64 {
+	if x != nil {
+		return x.Lsn
+	}
+	return 0
+}
+
 type CreateVolumeRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // made by the client, so that a repetition is recognised
@@ -3646,7 +3731,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3658,7 +3743,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[41]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3671,7 +3756,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{41}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CreateVolumeRequest) GetId() []byte {
@@ -3781,7 +3866,7 @@ type VolumeReply struct {
 
 func (x *VolumeReply) Reset() {
 	*x = VolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3878,7 @@ func (x *VolumeReply) String() string {
 func (*VolumeReply) ProtoMessage() {}
 
 func (x *VolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[42]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3891,7 @@ func (x *VolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeReply.ProtoReflect.Descriptor instead.
 func (*VolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{42}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *VolumeReply) GetVolume() *Volume {
@@ -3824,7 +3909,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3921,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[43]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3934,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{43}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{44}
 }
 
 type ListVolumesReply struct {
@@ -3861,7 +3946,7 @@ type ListVolumesReply struct {
 
 func (x *ListVolumesReply) Reset() {
 	*x = ListVolumesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3873,7 +3958,7 @@ func (x *ListVolumesReply) String() string {
 func (*ListVolumesReply) ProtoMessage() {}
 
 func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[44]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3886,7 +3971,7 @@ func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesReply.ProtoReflect.Descriptor instead.
 func (*ListVolumesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{44}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListVolumesReply) GetVolumes() []*Volume {
@@ -3907,7 +3992,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4004,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[45]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4017,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{45}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetVolumeRequest) GetVolume() string {
@@ -3959,7 +4044,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4056,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[46]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4069,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{46}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ResizeVolumeRequest) GetVolume() string {
@@ -4012,7 +4097,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4024,7 +4109,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[47]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4037,7 +4122,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{47}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeleteVolumeRequest) GetVolume() string {
@@ -4070,7 +4155,7 @@ type DeleteVolumeReply struct {
 
 func (x *DeleteVolumeReply) Reset() {
 	*x = DeleteVolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4082,7 +4167,7 @@ func (x *DeleteVolumeReply) String() string {
 func (*DeleteVolumeReply) ProtoMessage() {}
 
 func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[48]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4095,7 +4180,7 @@ func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeReply.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{48}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeleteVolumeReply) GetSeconds() uint32 {
@@ -4116,7 +4201,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4128,7 +4213,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[49]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4141,7 +4226,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{49}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UndeleteVolumeRequest) GetVolume() string {
@@ -4169,7 +4254,7 @@ type RenameVolumeRequest struct {
 
 func (x *RenameVolumeRequest) Reset() {
 	*x = RenameVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4266,7 @@ func (x *RenameVolumeRequest) String() string {
 func (*RenameVolumeRequest) ProtoMessage() {}
 
 func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[50]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4279,7 @@ func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RenameVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{50}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RenameVolumeRequest) GetVolume() string {
@@ -4233,7 +4318,7 @@ type SetVolumeRequest struct {
 
 func (x *SetVolumeRequest) Reset() {
 	*x = SetVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4330,7 @@ func (x *SetVolumeRequest) String() string {
 func (*SetVolumeRequest) ProtoMessage() {}
 
 func (x *SetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[51]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4343,7 @@ func (x *SetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*SetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{51}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetVolumeRequest) GetVolume() string {
@@ -4317,7 +4402,7 @@ type ChangeAccessRequest struct {
 
 func (x *ChangeAccessRequest) Reset() {
 	*x = ChangeAccessRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4414,7 @@ func (x *ChangeAccessRequest) String() string {
 func (*ChangeAccessRequest) ProtoMessage() {}
 
 func (x *ChangeAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[52]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4427,7 @@ func (x *ChangeAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccessRequest.ProtoReflect.Descriptor instead.
 func (*ChangeAccessRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{52}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ChangeAccessRequest) GetVolume() string {
@@ -4391,7 +4476,7 @@ type SetVolumeKeysRequest struct {
 
 func (x *SetVolumeKeysRequest) Reset() {
 	*x = SetVolumeKeysRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4403,7 +4488,7 @@ func (x *SetVolumeKeysRequest) String() string {
 func (*SetVolumeKeysRequest) ProtoMessage() {}
 
 func (x *SetVolumeKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[53]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4416,7 +4501,7 @@ func (x *SetVolumeKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVolumeKeysRequest.ProtoReflect.Descriptor instead.
 func (*SetVolumeKeysRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{53}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetVolumeKeysRequest) GetVolume() string {
@@ -4448,7 +4533,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4460,7 +4545,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[54]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4473,7 +4558,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{54}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Quota) GetOwner() string {
@@ -4523,7 +4608,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +4620,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[55]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4548,7 +4633,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{55}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetQuotaRequest) GetOwner() string {
@@ -4580,7 +4665,7 @@ type ListQuotasRequest struct {
 
 func (x *ListQuotasRequest) Reset() {
 	*x = ListQuotasRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4677,7 @@ func (x *ListQuotasRequest) String() string {
 func (*ListQuotasRequest) ProtoMessage() {}
 
 func (x *ListQuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[56]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +4690,7 @@ func (x *ListQuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotasRequest.ProtoReflect.Descriptor instead.
 func (*ListQuotasRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{56}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{57}
 }
 
 type ListQuotasReply struct {
@@ -4617,7 +4702,7 @@ type ListQuotasReply struct {
 
 func (x *ListQuotasReply) Reset() {
 	*x = ListQuotasReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4629,7 +4714,7 @@ func (x *ListQuotasReply) String() string {
 func (*ListQuotasReply) ProtoMessage() {}
 
 func (x *ListQuotasReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[57]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4642,7 +4727,7 @@ func (x *ListQuotasReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotasReply.ProtoReflect.Descriptor instead.
 func (*ListQuotasReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{57}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListQuotasReply) GetQuotas() []*Quota {
@@ -4665,7 +4750,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4677,7 +4762,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[58]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4690,7 +4775,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{58}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Snapshot) GetName() string {
@@ -4731,7 +4816,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4743,7 +4828,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[59]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4756,7 +4841,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{59}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CreateSnapshotRequest) GetVolume() []byte {
@@ -4781,7 +4866,7 @@ type CreateSnapshotReply struct {
 
 func (x *CreateSnapshotReply) Reset() {
 	*x = CreateSnapshotReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4793,7 +4878,7 @@ func (x *CreateSnapshotReply) String() string {
 func (*CreateSnapshotReply) ProtoMessage() {}
 
 func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[60]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4806,7 +4891,7 @@ func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotReply.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{60}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{61}
 }
 
 type DeleteSnapshotRequest struct {
@@ -4820,7 +4905,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +4917,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[61]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +4930,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{61}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DeleteSnapshotRequest) GetVolume() []byte {
@@ -4877,7 +4962,7 @@ type DeleteSnapshotReply struct {
 
 func (x *DeleteSnapshotReply) Reset() {
 	*x = DeleteSnapshotReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +4974,7 @@ func (x *DeleteSnapshotReply) String() string {
 func (*DeleteSnapshotReply) ProtoMessage() {}
 
 func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[62]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4902,7 +4987,7 @@ func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotReply.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{62}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{63}
 }
 
 // TakeMomentRequest has a volume's gateway take a moment. It is sent until there is an answer.
@@ -4916,7 +5001,7 @@ type TakeMomentRequest struct {
 
 func (x *TakeMomentRequest) Reset() {
 	*x = TakeMomentRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4928,7 +5013,7 @@ func (x *TakeMomentRequest) String() string {
 func (*TakeMomentRequest) ProtoMessage() {}
 
 func (x *TakeMomentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[63]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4941,7 +5026,7 @@ func (x *TakeMomentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeMomentRequest.ProtoReflect.Descriptor instead.
 func (*TakeMomentRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{63}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *TakeMomentRequest) GetVolume() []byte {
@@ -4967,7 +5052,7 @@ type TakeMomentReply struct {
 
 func (x *TakeMomentReply) Reset() {
 	*x = TakeMomentReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4979,7 +5064,7 @@ func (x *TakeMomentReply) String() string {
 func (*TakeMomentReply) ProtoMessage() {}
 
 func (x *TakeMomentReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[64]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4992,7 +5077,7 @@ func (x *TakeMomentReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeMomentReply.ProtoReflect.Descriptor instead.
 func (*TakeMomentReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{64}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *TakeMomentReply) GetTaken() *Snapshot {
@@ -5014,7 +5099,7 @@ type ForgetMomentsRequest struct {
 
 func (x *ForgetMomentsRequest) Reset() {
 	*x = ForgetMomentsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5111,7 @@ func (x *ForgetMomentsRequest) String() string {
 func (*ForgetMomentsRequest) ProtoMessage() {}
 
 func (x *ForgetMomentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[65]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5124,7 @@ func (x *ForgetMomentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMomentsRequest.ProtoReflect.Descriptor instead.
 func (*ForgetMomentsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{65}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ForgetMomentsRequest) GetVolume() []byte {
@@ -5072,7 +5157,7 @@ type ForgetMomentsReply struct {
 
 func (x *ForgetMomentsReply) Reset() {
 	*x = ForgetMomentsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5084,7 +5169,7 @@ func (x *ForgetMomentsReply) String() string {
 func (*ForgetMomentsReply) ProtoMessage() {}
 
 func (x *ForgetMomentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[66]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5097,7 +5182,7 @@ func (x *ForgetMomentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMomentsReply.ProtoReflect.Descriptor instead.
 func (*ForgetMomentsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{66}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ForgetMomentsReply) GetSnapshots() []*Snapshot {
@@ -5122,7 +5207,7 @@ type NoteBackupRequest struct {
 
 func (x *NoteBackupRequest) Reset() {
 	*x = NoteBackupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5134,7 +5219,7 @@ func (x *NoteBackupRequest) String() string {
 func (*NoteBackupRequest) ProtoMessage() {}
 
 func (x *NoteBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[67]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5147,7 +5232,7 @@ func (x *NoteBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteBackupRequest.ProtoReflect.Descriptor instead.
 func (*NoteBackupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{67}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *NoteBackupRequest) GetGateway() string {
@@ -5200,7 +5285,7 @@ type NoteBackupReply struct {
 
 func (x *NoteBackupReply) Reset() {
 	*x = NoteBackupReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5212,7 +5297,7 @@ func (x *NoteBackupReply) String() string {
 func (*NoteBackupReply) ProtoMessage() {}
 
 func (x *NoteBackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[68]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5225,7 +5310,7 @@ func (x *NoteBackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteBackupReply.ProtoReflect.Descriptor instead.
 func (*NoteBackupReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{68}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{69}
 }
 
 type OpenVolumeRequest struct {
@@ -5246,7 +5331,7 @@ type OpenVolumeRequest struct {
 
 func (x *OpenVolumeRequest) Reset() {
 	*x = OpenVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5258,7 +5343,7 @@ func (x *OpenVolumeRequest) String() string {
 func (*OpenVolumeRequest) ProtoMessage() {}
 
 func (x *OpenVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[69]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5271,7 +5356,7 @@ func (x *OpenVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenVolumeRequest.ProtoReflect.Descriptor instead.
 func (*OpenVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{69}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *OpenVolumeRequest) GetVolume() string {
@@ -5360,7 +5445,7 @@ type OpenVolumeReply struct {
 
 func (x *OpenVolumeReply) Reset() {
 	*x = OpenVolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5372,7 +5457,7 @@ func (x *OpenVolumeReply) String() string {
 func (*OpenVolumeReply) ProtoMessage() {}
 
 func (x *OpenVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[70]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5385,7 +5470,7 @@ func (x *OpenVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenVolumeReply.ProtoReflect.Descriptor instead.
 func (*OpenVolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{70}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *OpenVolumeReply) GetVolume() *Volume {
@@ -5442,7 +5527,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5454,7 +5539,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[71]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5467,7 +5552,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{71}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Attachment) GetClient() string {
@@ -5505,7 +5590,7 @@ type NoteAttachedRequest struct {
 
 func (x *NoteAttachedRequest) Reset() {
 	*x = NoteAttachedRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5517,7 +5602,7 @@ func (x *NoteAttachedRequest) String() string {
 func (*NoteAttachedRequest) ProtoMessage() {}
 
 func (x *NoteAttachedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[72]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5530,7 +5615,7 @@ func (x *NoteAttachedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAttachedRequest.ProtoReflect.Descriptor instead.
 func (*NoteAttachedRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{72}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *NoteAttachedRequest) GetVolume() []byte {
@@ -5576,7 +5661,7 @@ type NoteAttachedReply struct {
 
 func (x *NoteAttachedReply) Reset() {
 	*x = NoteAttachedReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5588,7 +5673,7 @@ func (x *NoteAttachedReply) String() string {
 func (*NoteAttachedReply) ProtoMessage() {}
 
 func (x *NoteAttachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[73]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5601,7 +5686,7 @@ func (x *NoteAttachedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAttachedReply.ProtoReflect.Descriptor instead.
 func (*NoteAttachedReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{73}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{74}
 }
 
 type OpenDoneRequest struct {
@@ -5615,7 +5700,7 @@ type OpenDoneRequest struct {
 
 func (x *OpenDoneRequest) Reset() {
 	*x = OpenDoneRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5627,7 +5712,7 @@ func (x *OpenDoneRequest) String() string {
 func (*OpenDoneRequest) ProtoMessage() {}
 
 func (x *OpenDoneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[74]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5640,7 +5725,7 @@ func (x *OpenDoneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenDoneRequest.ProtoReflect.Descriptor instead.
 func (*OpenDoneRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{74}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *OpenDoneRequest) GetVolume() []byte {
@@ -5672,7 +5757,7 @@ type OpenDoneReply struct {
 
 func (x *OpenDoneReply) Reset() {
 	*x = OpenDoneReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5684,7 +5769,7 @@ func (x *OpenDoneReply) String() string {
 func (*OpenDoneReply) ProtoMessage() {}
 
 func (x *OpenDoneReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[75]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5697,7 +5782,7 @@ func (x *OpenDoneReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenDoneReply.ProtoReflect.Descriptor instead.
 func (*OpenDoneReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{75}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{76}
 }
 
 // EndOriginRequest says that a volume has all its data; over: that its backup does not need the moment
@@ -5713,7 +5798,7 @@ type EndOriginRequest struct {
 
 func (x *EndOriginRequest) Reset() {
 	*x = EndOriginRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5725,7 +5810,7 @@ func (x *EndOriginRequest) String() string {
 func (*EndOriginRequest) ProtoMessage() {}
 
 func (x *EndOriginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[76]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5738,7 +5823,7 @@ func (x *EndOriginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndOriginRequest.ProtoReflect.Descriptor instead.
 func (*EndOriginRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{76}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *EndOriginRequest) GetVolume() []byte {
@@ -5770,7 +5855,7 @@ type EndOriginReply struct {
 
 func (x *EndOriginReply) Reset() {
 	*x = EndOriginReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5782,7 +5867,7 @@ func (x *EndOriginReply) String() string {
 func (*EndOriginReply) ProtoMessage() {}
 
 func (x *EndOriginReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[77]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5795,7 +5880,7 @@ func (x *EndOriginReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndOriginReply.ProtoReflect.Descriptor instead.
 func (*EndOriginReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{77}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{78}
 }
 
 // NoteRewrittenRequest says that all data of an encrypted volume before a byte has its newest data key.
@@ -5814,7 +5899,7 @@ type NoteRewrittenRequest struct {
 
 func (x *NoteRewrittenRequest) Reset() {
 	*x = NoteRewrittenRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5826,7 +5911,7 @@ func (x *NoteRewrittenRequest) String() string {
 func (*NoteRewrittenRequest) ProtoMessage() {}
 
 func (x *NoteRewrittenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[78]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5839,7 +5924,7 @@ func (x *NoteRewrittenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteRewrittenRequest.ProtoReflect.Descriptor instead.
 func (*NoteRewrittenRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{78}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NoteRewrittenRequest) GetVolume() []byte {
@@ -5892,7 +5977,7 @@ type NoteRewrittenReply struct {
 
 func (x *NoteRewrittenReply) Reset() {
 	*x = NoteRewrittenReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5904,7 +5989,7 @@ func (x *NoteRewrittenReply) String() string {
 func (*NoteRewrittenReply) ProtoMessage() {}
 
 func (x *NoteRewrittenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[79]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5917,7 +6002,7 @@ func (x *NoteRewrittenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteRewrittenReply.ProtoReflect.Descriptor instead.
 func (*NoteRewrittenReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{79}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{80}
 }
 
 type CloseVolumeRequest struct {
@@ -5931,7 +6016,7 @@ type CloseVolumeRequest struct {
 
 func (x *CloseVolumeRequest) Reset() {
 	*x = CloseVolumeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5943,7 +6028,7 @@ func (x *CloseVolumeRequest) String() string {
 func (*CloseVolumeRequest) ProtoMessage() {}
 
 func (x *CloseVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[80]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5956,7 +6041,7 @@ func (x *CloseVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CloseVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{80}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CloseVolumeRequest) GetVolume() []byte {
@@ -5988,7 +6073,7 @@ type CloseVolumeReply struct {
 
 func (x *CloseVolumeReply) Reset() {
 	*x = CloseVolumeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6085,7 @@ func (x *CloseVolumeReply) String() string {
 func (*CloseVolumeReply) ProtoMessage() {}
 
 func (x *CloseVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[81]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6098,7 @@ func (x *CloseVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseVolumeReply.ProtoReflect.Descriptor instead.
 func (*CloseVolumeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{81}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{82}
 }
 
 type SegmentHealth struct {
@@ -6031,7 +6116,7 @@ type SegmentHealth struct {
 
 func (x *SegmentHealth) Reset() {
 	*x = SegmentHealth{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6128,7 @@ func (x *SegmentHealth) String() string {
 func (*SegmentHealth) ProtoMessage() {}
 
 func (x *SegmentHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[82]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6056,7 +6141,7 @@ func (x *SegmentHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentHealth.ProtoReflect.Descriptor instead.
 func (*SegmentHealth) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{82}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SegmentHealth) GetPg() uint32 {
@@ -6130,7 +6215,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6142,7 +6227,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[83]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6155,7 +6240,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{83}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RenewLeaseRequest) GetVolume() []byte {
@@ -6272,7 +6357,7 @@ type ServedClient struct {
 
 func (x *ServedClient) Reset() {
 	*x = ServedClient{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6284,7 +6369,7 @@ func (x *ServedClient) String() string {
 func (*ServedClient) ProtoMessage() {}
 
 func (x *ServedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[84]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6297,7 +6382,7 @@ func (x *ServedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedClient.ProtoReflect.Descriptor instead.
 func (*ServedClient) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{84}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ServedClient) GetCertificate() string {
@@ -6365,7 +6450,7 @@ type LackingCopies struct {
 
 func (x *LackingCopies) Reset() {
 	*x = LackingCopies{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6377,7 +6462,7 @@ func (x *LackingCopies) String() string {
 func (*LackingCopies) ProtoMessage() {}
 
 func (x *LackingCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[85]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6390,7 +6475,7 @@ func (x *LackingCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LackingCopies.ProtoReflect.Descriptor instead.
 func (*LackingCopies) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{85}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *LackingCopies) GetPgs() []uint32 {
@@ -6438,7 +6523,7 @@ type ClientNames struct {
 
 func (x *ClientNames) Reset() {
 	*x = ClientNames{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6450,7 +6535,7 @@ func (x *ClientNames) String() string {
 func (*ClientNames) ProtoMessage() {}
 
 func (x *ClientNames) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[86]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6463,7 +6548,7 @@ func (x *ClientNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientNames.ProtoReflect.Descriptor instead.
 func (*ClientNames) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{86}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ClientNames) GetNames() []string {
@@ -6484,7 +6569,7 @@ type NodeStart struct {
 
 func (x *NodeStart) Reset() {
 	*x = NodeStart{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6496,7 +6581,7 @@ func (x *NodeStart) String() string {
 func (*NodeStart) ProtoMessage() {}
 
 func (x *NodeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[87]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6509,7 +6594,7 @@ func (x *NodeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStart.ProtoReflect.Descriptor instead.
 func (*NodeStart) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{87}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NodeStart) GetNode() string {
@@ -6537,7 +6622,7 @@ type PGMembership struct {
 
 func (x *PGMembership) Reset() {
 	*x = PGMembership{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6549,7 +6634,7 @@ func (x *PGMembership) String() string {
 func (*PGMembership) ProtoMessage() {}
 
 func (x *PGMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[88]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6562,7 +6647,7 @@ func (x *PGMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PGMembership.ProtoReflect.Descriptor instead.
 func (*PGMembership) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{88}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *PGMembership) GetPg() uint32 {
@@ -6603,7 +6688,7 @@ type RenewLeaseReply struct {
 
 func (x *RenewLeaseReply) Reset() {
 	*x = RenewLeaseReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6615,7 +6700,7 @@ func (x *RenewLeaseReply) String() string {
 func (*RenewLeaseReply) ProtoMessage() {}
 
 func (x *RenewLeaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[89]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6628,7 +6713,7 @@ func (x *RenewLeaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseReply.ProtoReflect.Descriptor instead.
 func (*RenewLeaseReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{89}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RenewLeaseReply) GetSize() uint64 {
@@ -6739,7 +6824,7 @@ type RenewLeasesRequest struct {
 
 func (x *RenewLeasesRequest) Reset() {
 	*x = RenewLeasesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6751,7 +6836,7 @@ func (x *RenewLeasesRequest) String() string {
 func (*RenewLeasesRequest) ProtoMessage() {}
 
 func (x *RenewLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[90]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6764,7 +6849,7 @@ func (x *RenewLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeasesRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{90}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RenewLeasesRequest) GetLeases() []*RenewLeaseRequest {
@@ -6783,7 +6868,7 @@ type RenewLeasesReply struct {
 
 func (x *RenewLeasesReply) Reset() {
 	*x = RenewLeasesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6795,7 +6880,7 @@ func (x *RenewLeasesReply) String() string {
 func (*RenewLeasesReply) ProtoMessage() {}
 
 func (x *RenewLeasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[91]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6808,7 +6893,7 @@ func (x *RenewLeasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeasesReply.ProtoReflect.Descriptor instead.
 func (*RenewLeasesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{91}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RenewLeasesReply) GetLeases() []*RenewedLease {
@@ -6830,7 +6915,7 @@ type RenewedLease struct {
 
 func (x *RenewedLease) Reset() {
 	*x = RenewedLease{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6842,7 +6927,7 @@ func (x *RenewedLease) String() string {
 func (*RenewedLease) ProtoMessage() {}
 
 func (x *RenewedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[92]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6855,7 +6940,7 @@ func (x *RenewedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewedLease.ProtoReflect.Descriptor instead.
 func (*RenewedLease) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{92}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RenewedLease) GetReply() *RenewLeaseReply {
@@ -6892,7 +6977,7 @@ type NodeRef struct {
 
 func (x *NodeRef) Reset() {
 	*x = NodeRef{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6904,7 +6989,7 @@ func (x *NodeRef) String() string {
 func (*NodeRef) ProtoMessage() {}
 
 func (x *NodeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[93]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6917,7 +7002,7 @@ func (x *NodeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRef.ProtoReflect.Descriptor instead.
 func (*NodeRef) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{93}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *NodeRef) GetNode() string {
@@ -6968,7 +7053,7 @@ type Segment struct {
 
 func (x *Segment) Reset() {
 	*x = Segment{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6980,7 +7065,7 @@ func (x *Segment) String() string {
 func (*Segment) ProtoMessage() {}
 
 func (x *Segment) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[94]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6993,7 +7078,7 @@ func (x *Segment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Segment.ProtoReflect.Descriptor instead.
 func (*Segment) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{94}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Segment) GetId() []byte {
@@ -7040,7 +7125,7 @@ type QuorumSet struct {
 
 func (x *QuorumSet) Reset() {
 	*x = QuorumSet{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7052,7 +7137,7 @@ func (x *QuorumSet) String() string {
 func (*QuorumSet) ProtoMessage() {}
 
 func (x *QuorumSet) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[95]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7065,7 +7150,7 @@ func (x *QuorumSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumSet.ProtoReflect.Descriptor instead.
 func (*QuorumSet) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{95}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *QuorumSet) GetMembers() []uint32 {
@@ -7091,7 +7176,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7103,7 +7188,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[96]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7116,7 +7201,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{96}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PG) GetIndex() uint32 {
@@ -7189,7 +7274,7 @@ type EnsurePGRequest struct {
 
 func (x *EnsurePGRequest) Reset() {
 	*x = EnsurePGRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7201,7 +7286,7 @@ func (x *EnsurePGRequest) String() string {
 func (*EnsurePGRequest) ProtoMessage() {}
 
 func (x *EnsurePGRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[97]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7214,7 +7299,7 @@ func (x *EnsurePGRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnsurePGRequest.ProtoReflect.Descriptor instead.
 func (*EnsurePGRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{97}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EnsurePGRequest) GetVolume() []byte {
@@ -7257,7 +7342,7 @@ type ListPGsRequest struct {
 
 func (x *ListPGsRequest) Reset() {
 	*x = ListPGsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7269,7 +7354,7 @@ func (x *ListPGsRequest) String() string {
 func (*ListPGsRequest) ProtoMessage() {}
 
 func (x *ListPGsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[98]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7282,7 +7367,7 @@ func (x *ListPGsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPGsRequest.ProtoReflect.Descriptor instead.
 func (*ListPGsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{98}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ListPGsRequest) GetVolume() string {
@@ -7326,7 +7411,7 @@ type PGsReply struct {
 
 func (x *PGsReply) Reset() {
 	*x = PGsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7423,7 @@ func (x *PGsReply) String() string {
 func (*PGsReply) ProtoMessage() {}
 
 func (x *PGsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[99]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7436,7 @@ func (x *PGsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PGsReply.ProtoReflect.Descriptor instead.
 func (*PGsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{99}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *PGsReply) GetNodes() []*NodeRef {
@@ -7404,7 +7489,7 @@ type ReplaceSegmentRequest struct {
 
 func (x *ReplaceSegmentRequest) Reset() {
 	*x = ReplaceSegmentRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7416,7 +7501,7 @@ func (x *ReplaceSegmentRequest) String() string {
 func (*ReplaceSegmentRequest) ProtoMessage() {}
 
 func (x *ReplaceSegmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[100]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7429,7 +7514,7 @@ func (x *ReplaceSegmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceSegmentRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceSegmentRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{100}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReplaceSegmentRequest) GetVolume() string {
@@ -7480,7 +7565,7 @@ type ReduceGroupRequest struct {
 
 func (x *ReduceGroupRequest) Reset() {
 	*x = ReduceGroupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7492,7 +7577,7 @@ func (x *ReduceGroupRequest) String() string {
 func (*ReduceGroupRequest) ProtoMessage() {}
 
 func (x *ReduceGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[101]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7505,7 +7590,7 @@ func (x *ReduceGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReduceGroupRequest.ProtoReflect.Descriptor instead.
 func (*ReduceGroupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{101}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReduceGroupRequest) GetVolume() string {
@@ -7540,7 +7625,7 @@ type RestoreGroupRequest struct {
 
 func (x *RestoreGroupRequest) Reset() {
 	*x = RestoreGroupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7552,7 +7637,7 @@ func (x *RestoreGroupRequest) String() string {
 func (*RestoreGroupRequest) ProtoMessage() {}
 
 func (x *RestoreGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[102]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7565,7 +7650,7 @@ func (x *RestoreGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreGroupRequest.ProtoReflect.Descriptor instead.
 func (*RestoreGroupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{102}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RestoreGroupRequest) GetVolume() string {
@@ -7596,7 +7681,7 @@ type ChangeRequest struct {
 
 func (x *ChangeRequest) Reset() {
 	*x = ChangeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7608,7 +7693,7 @@ func (x *ChangeRequest) String() string {
 func (*ChangeRequest) ProtoMessage() {}
 
 func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[103]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7621,7 +7706,7 @@ func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{103}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ChangeRequest) GetVolume() []byte {
@@ -7673,7 +7758,7 @@ type TrustGroupRequest struct {
 
 func (x *TrustGroupRequest) Reset() {
 	*x = TrustGroupRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +7770,7 @@ func (x *TrustGroupRequest) String() string {
 func (*TrustGroupRequest) ProtoMessage() {}
 
 func (x *TrustGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[104]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +7783,7 @@ func (x *TrustGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustGroupRequest.ProtoReflect.Descriptor instead.
 func (*TrustGroupRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{104}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *TrustGroupRequest) GetVolume() []byte {
@@ -7758,7 +7843,7 @@ type TrustGroupReply struct {
 
 func (x *TrustGroupReply) Reset() {
 	*x = TrustGroupReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7770,7 +7855,7 @@ func (x *TrustGroupReply) String() string {
 func (*TrustGroupReply) ProtoMessage() {}
 
 func (x *TrustGroupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[105]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7783,7 +7868,7 @@ func (x *TrustGroupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustGroupReply.ProtoReflect.Descriptor instead.
 func (*TrustGroupReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{105}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{106}
 }
 
 type Member struct {
@@ -7802,7 +7887,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7814,7 +7899,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[106]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7827,7 +7912,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{106}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Member) GetId() string {
@@ -7899,7 +7984,7 @@ type MemberCondition struct {
 
 func (x *MemberCondition) Reset() {
 	*x = MemberCondition{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7911,7 +7996,7 @@ func (x *MemberCondition) String() string {
 func (*MemberCondition) ProtoMessage() {}
 
 func (x *MemberCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[107]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7924,7 +8009,7 @@ func (x *MemberCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberCondition.ProtoReflect.Descriptor instead.
 func (*MemberCondition) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{107}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MemberCondition) GetApplied() uint64 {
@@ -7998,7 +8083,7 @@ type ClusterInfoRequest struct {
 
 func (x *ClusterInfoRequest) Reset() {
 	*x = ClusterInfoRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8010,7 +8095,7 @@ func (x *ClusterInfoRequest) String() string {
 func (*ClusterInfoRequest) ProtoMessage() {}
 
 func (x *ClusterInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[108]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8023,7 +8108,7 @@ func (x *ClusterInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfoRequest.ProtoReflect.Descriptor instead.
 func (*ClusterInfoRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{108}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{109}
 }
 
 type ClusterInfoReply struct {
@@ -8031,16 +8116,17 @@ type ClusterInfoReply struct {
 	Cluster       []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Format        uint32                 `protobuf:"varint,2,opt,name=format,proto3" json:"format,omitempty"`
 	Members       []*Member              `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
-	Level         uint32                 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`        // the agreed one
-	Knows         uint32                 `protobuf:"varint,5,opt,name=knows,proto3" json:"knows,omitempty"`        // the newest that the member knows which answers
-	Condition     *MemberCondition       `protobuf:"bytes,6,opt,name=condition,proto3" json:"condition,omitempty"` // of the member that answers
+	Level         uint32                 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`                    // the agreed one
+	Knows         uint32                 `protobuf:"varint,5,opt,name=knows,proto3" json:"knows,omitempty"`                    // the newest that the member knows which answers
+	Condition     *MemberCondition       `protobuf:"bytes,6,opt,name=condition,proto3" json:"condition,omitempty"`             // of the member that answers
+	ClockNs       int64                  `protobuf:"varint,7,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"` // its wall clock (K35); 0 before level 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterInfoReply) Reset() {
 	*x = ClusterInfoReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8052,7 +8138,7 @@ func (x *ClusterInfoReply) String() string {
 func (*ClusterInfoReply) ProtoMessage() {}
 
 func (x *ClusterInfoReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[109]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8065,7 +8151,7 @@ func (x *ClusterInfoReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfoReply.ProtoReflect.Descriptor instead.
 func (*ClusterInfoReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{109}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ClusterInfoReply) GetCluster() []byte {
@@ -8110,6 +8196,13 @@ func (x *ClusterInfoReply) GetCondition() *MemberCondition {
 	return nil
 }
 
+func (x *ClusterInfoReply) GetClockNs() int64 {
+	if x != nil {
+		return x.ClockNs
+	}
+	return 0
+}
+
 type JoinRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Member        *Member                `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
@@ -8124,7 +8217,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8136,7 +8229,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[110]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8149,7 +8242,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{110}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *JoinRequest) GetMember() *Member {
@@ -8202,7 +8295,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8214,7 +8307,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[111]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8227,7 +8320,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{111}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{112}
 }
 
 type RemoveMemberRequest struct {
@@ -8239,7 +8332,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8251,7 +8344,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[112]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8264,7 +8357,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{112}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -8282,7 +8375,7 @@ type RemoveMemberReply struct {
 
 func (x *RemoveMemberReply) Reset() {
 	*x = RemoveMemberReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8294,7 +8387,7 @@ func (x *RemoveMemberReply) String() string {
 func (*RemoveMemberReply) ProtoMessage() {}
 
 func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[113]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8307,7 +8400,7 @@ func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberReply.ProtoReflect.Descriptor instead.
 func (*RemoveMemberReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{113}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{114}
 }
 
 // UpgradeRequest has the cluster go over to the newest level that all members
@@ -8320,7 +8413,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8425,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[114]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8438,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{114}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{115}
 }
 
 type UpgradeReply struct {
@@ -8357,7 +8450,7 @@ type UpgradeReply struct {
 
 func (x *UpgradeReply) Reset() {
 	*x = UpgradeReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8369,7 +8462,7 @@ func (x *UpgradeReply) String() string {
 func (*UpgradeReply) ProtoMessage() {}
 
 func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[115]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8382,7 +8475,7 @@ func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeReply.ProtoReflect.Descriptor instead.
 func (*UpgradeReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{115}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *UpgradeReply) GetLevel() uint32 {
@@ -8401,7 +8494,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8413,7 +8506,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[116]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8426,7 +8519,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{116}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{117}
 }
 
 // SettingsReply has all settings that the leader knows, for people and for scripts.
@@ -8439,7 +8532,7 @@ type SettingsReply struct {
 
 func (x *SettingsReply) Reset() {
 	*x = SettingsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8451,7 +8544,7 @@ func (x *SettingsReply) String() string {
 func (*SettingsReply) ProtoMessage() {}
 
 func (x *SettingsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[117]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8464,7 +8557,7 @@ func (x *SettingsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsReply.ProtoReflect.Descriptor instead.
 func (*SettingsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{117}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SettingsReply) GetSettings() []*Setting {
@@ -8490,7 +8583,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8502,7 +8595,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[118]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8515,7 +8608,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{118}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Setting) GetName() string {
@@ -8584,7 +8677,7 @@ type SetSettingsRequest struct {
 
 func (x *SetSettingsRequest) Reset() {
 	*x = SetSettingsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8596,7 +8689,7 @@ func (x *SetSettingsRequest) String() string {
 func (*SetSettingsRequest) ProtoMessage() {}
 
 func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[119]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8609,7 +8702,7 @@ func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*SetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{119}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SetSettingsRequest) GetChanges() []*SettingChange {
@@ -8629,7 +8722,7 @@ type SettingChange struct {
 
 func (x *SettingChange) Reset() {
 	*x = SettingChange{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8641,7 +8734,7 @@ func (x *SettingChange) String() string {
 func (*SettingChange) ProtoMessage() {}
 
 func (x *SettingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[120]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8654,7 +8747,7 @@ func (x *SettingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingChange.ProtoReflect.Descriptor instead.
 func (*SettingChange) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{120}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SettingChange) GetName() string {
@@ -8683,7 +8776,7 @@ type PauseChangesRequest struct {
 
 func (x *PauseChangesRequest) Reset() {
 	*x = PauseChangesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8695,7 +8788,7 @@ func (x *PauseChangesRequest) String() string {
 func (*PauseChangesRequest) ProtoMessage() {}
 
 func (x *PauseChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[121]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8708,7 +8801,7 @@ func (x *PauseChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseChangesRequest.ProtoReflect.Descriptor instead.
 func (*PauseChangesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{121}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *PauseChangesRequest) GetRepair() bool {
@@ -8740,7 +8833,7 @@ type PauseChangesReply struct {
 
 func (x *PauseChangesReply) Reset() {
 	*x = PauseChangesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8752,7 +8845,7 @@ func (x *PauseChangesReply) String() string {
 func (*PauseChangesReply) ProtoMessage() {}
 
 func (x *PauseChangesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[122]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8765,7 +8858,7 @@ func (x *PauseChangesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseChangesReply.ProtoReflect.Descriptor instead.
 func (*PauseChangesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{122}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{123}
 }
 
 // RebalanceRequest has copies move until the disks of each zone are alike.
@@ -8779,7 +8872,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8791,7 +8884,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[123]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8804,7 +8897,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{123}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RebalanceRequest) GetWithin() uint32 {
@@ -8834,7 +8927,7 @@ type RebalanceReply struct {
 
 func (x *RebalanceReply) Reset() {
 	*x = RebalanceReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8846,7 +8939,7 @@ func (x *RebalanceReply) String() string {
 func (*RebalanceReply) ProtoMessage() {}
 
 func (x *RebalanceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[124]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8859,7 +8952,7 @@ func (x *RebalanceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceReply.ProtoReflect.Descriptor instead.
 func (*RebalanceReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{124}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RebalanceReply) GetDisks() []*DiskShare {
@@ -8904,7 +8997,7 @@ type DiskShare struct {
 
 func (x *DiskShare) Reset() {
 	*x = DiskShare{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8916,7 +9009,7 @@ func (x *DiskShare) String() string {
 func (*DiskShare) ProtoMessage() {}
 
 func (x *DiskShare) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[125]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8929,7 +9022,7 @@ func (x *DiskShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskShare.ProtoReflect.Descriptor instead.
 func (*DiskShare) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{125}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DiskShare) GetNode() string {
@@ -8979,7 +9072,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8991,7 +9084,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[126]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9004,7 +9097,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{126}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Event) GetAtNs() int64 {
@@ -9038,7 +9131,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9050,7 +9143,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[127]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9063,7 +9156,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{127}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListEventsRequest) GetAfterNs() int64 {
@@ -9082,7 +9175,7 @@ type ListEventsReply struct {
 
 func (x *ListEventsReply) Reset() {
 	*x = ListEventsReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9094,7 +9187,7 @@ func (x *ListEventsReply) String() string {
 func (*ListEventsReply) ProtoMessage() {}
 
 func (x *ListEventsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[128]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9107,7 +9200,7 @@ func (x *ListEventsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsReply.ProtoReflect.Descriptor instead.
 func (*ListEventsReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{128}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ListEventsReply) GetEvents() []*Event {
@@ -9131,7 +9224,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9143,7 +9236,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[129]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9156,7 +9249,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{129}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Problem) GetSubject() string {
@@ -9221,7 +9314,7 @@ type VolumeStatus struct {
 
 func (x *VolumeStatus) Reset() {
 	*x = VolumeStatus{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9233,7 +9326,7 @@ func (x *VolumeStatus) String() string {
 func (*VolumeStatus) ProtoMessage() {}
 
 func (x *VolumeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[130]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9246,7 +9339,7 @@ func (x *VolumeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeStatus.ProtoReflect.Descriptor instead.
 func (*VolumeStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{130}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *VolumeStatus) GetVolume() *Volume {
@@ -9335,7 +9428,7 @@ type MapVolumesRequest struct {
 
 func (x *MapVolumesRequest) Reset() {
 	*x = MapVolumesRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9347,7 +9440,7 @@ func (x *MapVolumesRequest) String() string {
 func (*MapVolumesRequest) ProtoMessage() {}
 
 func (x *MapVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[131]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9360,7 +9453,7 @@ func (x *MapVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapVolumesRequest.ProtoReflect.Descriptor instead.
 func (*MapVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{131}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *MapVolumesRequest) GetVolumes() [][]byte {
@@ -9379,7 +9472,7 @@ type MapVolumesReply struct {
 
 func (x *MapVolumesReply) Reset() {
 	*x = MapVolumesReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[132]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9391,7 +9484,7 @@ func (x *MapVolumesReply) String() string {
 func (*MapVolumesReply) ProtoMessage() {}
 
 func (x *MapVolumesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[132]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9404,7 +9497,7 @@ func (x *MapVolumesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapVolumesReply.ProtoReflect.Descriptor instead.
 func (*MapVolumesReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{132}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *MapVolumesReply) GetMaps() []*VolumeMap {
@@ -9425,7 +9518,7 @@ type VolumeMap struct {
 
 func (x *VolumeMap) Reset() {
 	*x = VolumeMap{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[133]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9437,7 +9530,7 @@ func (x *VolumeMap) String() string {
 func (*VolumeMap) ProtoMessage() {}
 
 func (x *VolumeMap) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[133]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9450,7 +9543,7 @@ func (x *VolumeMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeMap.ProtoReflect.Descriptor instead.
 func (*VolumeMap) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{133}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *VolumeMap) GetVolume() []byte {
@@ -9480,7 +9573,7 @@ type ReducedPG struct {
 
 func (x *ReducedPG) Reset() {
 	*x = ReducedPG{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[134]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9492,7 +9585,7 @@ func (x *ReducedPG) String() string {
 func (*ReducedPG) ProtoMessage() {}
 
 func (x *ReducedPG) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[134]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9505,7 +9598,7 @@ func (x *ReducedPG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReducedPG.ProtoReflect.Descriptor instead.
 func (*ReducedPG) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{134}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ReducedPG) GetPg() uint32 {
@@ -9553,7 +9646,7 @@ type PGChange struct {
 
 func (x *PGChange) Reset() {
 	*x = PGChange{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[135]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9565,7 +9658,7 @@ func (x *PGChange) String() string {
 func (*PGChange) ProtoMessage() {}
 
 func (x *PGChange) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[135]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9578,7 +9671,7 @@ func (x *PGChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PGChange.ProtoReflect.Descriptor instead.
 func (*PGChange) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{135}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *PGChange) GetPg() uint32 {
@@ -9647,7 +9740,7 @@ type DamageReport struct {
 
 func (x *DamageReport) Reset() {
 	*x = DamageReport{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[136]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9659,7 +9752,7 @@ func (x *DamageReport) String() string {
 func (*DamageReport) ProtoMessage() {}
 
 func (x *DamageReport) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[136]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9672,7 +9765,7 @@ func (x *DamageReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamageReport.ProtoReflect.Descriptor instead.
 func (*DamageReport) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{136}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *DamageReport) GetNode() string {
@@ -9697,7 +9790,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[137]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9709,7 +9802,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[137]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9722,7 +9815,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{137}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{138}
 }
 
 type StatusReply struct {
@@ -9742,7 +9835,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[138]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9754,7 +9847,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[138]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9767,7 +9860,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{138}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *StatusReply) GetCluster() []byte {
@@ -9844,7 +9937,7 @@ type ActiveWriter struct {
 
 func (x *ActiveWriter) Reset() {
 	*x = ActiveWriter{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[139]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9856,7 +9949,7 @@ func (x *ActiveWriter) String() string {
 func (*ActiveWriter) ProtoMessage() {}
 
 func (x *ActiveWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[139]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9869,7 +9962,7 @@ func (x *ActiveWriter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActiveWriter.ProtoReflect.Descriptor instead.
 func (*ActiveWriter) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{139}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ActiveWriter) GetVolume() []byte {
@@ -9897,7 +9990,7 @@ type Roll struct {
 
 func (x *Roll) Reset() {
 	*x = Roll{}
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[140]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9909,7 +10002,7 @@ func (x *Roll) String() string {
 func (*Roll) ProtoMessage() {}
 
 func (x *Roll) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_metadatapb_api_proto_msgTypes[140]
+	mi := &file_metadata_metadatapb_api_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9922,7 +10015,7 @@ func (x *Roll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roll.ProtoReflect.Descriptor instead.
 func (*Roll) Descriptor() ([]byte, []int) {
-	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{140}
+	return file_metadata_metadatapb_api_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Roll) GetAttached() []*Attachment {
@@ -10166,7 +10259,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
 	"\x04zone\x18\x03 \x01(\tR\x04zone\"\x13\n" +
-	"\x11ReplaceNodesReply\"\xdd\a\n" +
+	"\x11ReplaceNodesReply\"\x98\b\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10205,8 +10298,16 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\trewritten\x18) \x01(\x04R\trewritten\x12\x16\n" +
 	"\x06stored\x18* \x01(\bR\x06stored\x12\x1d\n" +
 	"\n" +
-	"keys_since\x18+ \x01(\rR\tkeysSinceB\a\n" +
-	"\x05_used\"\x86\x01\n" +
+	"keys_since\x18+ \x01(\rR\tkeysSince\x129\n" +
+	"\x06backup\x182 \x01(\v2!.sextant.metadata.v1.VolumeBackupR\x06backupB\a\n" +
+	"\x05_used\"\x89\x01\n" +
+	"\fVolumeBackup\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12#\n" +
+	"\rrestorable_ns\x18\x02 \x01(\x03R\frestorableNs\x12\x1d\n" +
+	"\n" +
+	"checked_ns\x18\x03 \x01(\x03R\tcheckedNs\x12\x1f\n" +
+	"\vverified_ns\x18\x04 \x01(\x03R\n" +
+	"verifiedNs\"\x86\x01\n" +
 	"\x06Access\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x10\n" +
@@ -10228,7 +10329,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\awrapped\x18\x03 \x01(\fR\awrapped\x12\x14\n" +
-	"\x05proof\x18\x04 \x01(\fR\x05proofJ\x04\b\x05\x10\x06\"\xc5\x01\n" +
+	"\x05proof\x18\x04 \x01(\fR\x05proofJ\x04\b\x05\x10\x06\"\xd7\x01\n" +
 	"\x06Origin\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x16\n" +
@@ -10237,7 +10338,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06moment\x18\x05 \x01(\x04R\x06moment\x12\x17\n" +
 	"\atime_ns\x18\x06 \x01(\x03R\x06timeNs\x12\x18\n" +
 	"\abrought\x18\a \x01(\bR\abrought\x12\x14\n" +
-	"\x05loose\x18\b \x01(\bR\x05loose\"\xdb\x03\n" +
+	"\x05loose\x18\b \x01(\bR\x05loose\x12\x10\n" +
+	"\x03lsn\x18\t \x01(\x04R\x03lsn\"\xdb\x03\n" +
 	"\x13CreateVolumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10575,14 +10677,15 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06behind\x18\a \x01(\x04R\x06behind\x12\x1b\n" +
 	"\tstands_ns\x18\b \x01(\x04R\bstandsNs\x12)\n" +
 	"\x10certificate_days\x18\t \x01(\rR\x0fcertificateDays\"\x14\n" +
-	"\x12ClusterInfoRequest\"\xeb\x01\n" +
+	"\x12ClusterInfoRequest\"\x86\x02\n" +
 	"\x10ClusterInfoReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x125\n" +
 	"\amembers\x18\x03 \x03(\v2\x1b.sextant.metadata.v1.MemberR\amembers\x12\x14\n" +
 	"\x05level\x18\x04 \x01(\rR\x05level\x12\x14\n" +
 	"\x05knows\x18\x05 \x01(\rR\x05knows\x12B\n" +
-	"\tcondition\x18\x06 \x01(\v2$.sextant.metadata.v1.MemberConditionR\tcondition\"\xb8\x01\n" +
+	"\tcondition\x18\x06 \x01(\v2$.sextant.metadata.v1.MemberConditionR\tcondition\x12\x19\n" +
+	"\bclock_ns\x18\a \x01(\x03R\aclockNs\"\xb8\x01\n" +
 	"\vJoinRequest\x123\n" +
 	"\x06member\x18\x01 \x01(\v2\x1b.sextant.metadata.v1.MemberR\x06member\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x16\n" +
@@ -10824,7 +10927,7 @@ func file_metadata_metadatapb_api_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_metadatapb_api_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_metadata_metadatapb_api_proto_msgTypes = make([]protoimpl.MessageInfo, 143)
+var file_metadata_metadatapb_api_proto_msgTypes = make([]protoimpl.MessageInfo, 144)
 var file_metadata_metadatapb_api_proto_goTypes = []any{
 	(ErrorKind)(0),                // 0: sextant.metadata.v1.ErrorKind
 	(NodeState)(0),                // 1: sextant.metadata.v1.NodeState
@@ -10866,113 +10969,114 @@ var file_metadata_metadatapb_api_proto_goTypes = []any{
 	(*ReplaceNodesRequest)(nil),   // 37: sextant.metadata.v1.ReplaceNodesRequest
 	(*ReplaceNodesReply)(nil),     // 38: sextant.metadata.v1.ReplaceNodesReply
 	(*Volume)(nil),                // 39: sextant.metadata.v1.Volume
-	(*Access)(nil),                // 40: sextant.metadata.v1.Access
-	(*AllowedClient)(nil),         // 41: sextant.metadata.v1.AllowedClient
-	(*VolumeKeys)(nil),            // 42: sextant.metadata.v1.VolumeKeys
-	(*KeyHolder)(nil),             // 43: sextant.metadata.v1.KeyHolder
-	(*Origin)(nil),                // 44: sextant.metadata.v1.Origin
-	(*CreateVolumeRequest)(nil),   // 45: sextant.metadata.v1.CreateVolumeRequest
-	(*VolumeReply)(nil),           // 46: sextant.metadata.v1.VolumeReply
-	(*ListVolumesRequest)(nil),    // 47: sextant.metadata.v1.ListVolumesRequest
-	(*ListVolumesReply)(nil),      // 48: sextant.metadata.v1.ListVolumesReply
-	(*GetVolumeRequest)(nil),      // 49: sextant.metadata.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),   // 50: sextant.metadata.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),   // 51: sextant.metadata.v1.DeleteVolumeRequest
-	(*DeleteVolumeReply)(nil),     // 52: sextant.metadata.v1.DeleteVolumeReply
-	(*UndeleteVolumeRequest)(nil), // 53: sextant.metadata.v1.UndeleteVolumeRequest
-	(*RenameVolumeRequest)(nil),   // 54: sextant.metadata.v1.RenameVolumeRequest
-	(*SetVolumeRequest)(nil),      // 55: sextant.metadata.v1.SetVolumeRequest
-	(*ChangeAccessRequest)(nil),   // 56: sextant.metadata.v1.ChangeAccessRequest
-	(*SetVolumeKeysRequest)(nil),  // 57: sextant.metadata.v1.SetVolumeKeysRequest
-	(*Quota)(nil),                 // 58: sextant.metadata.v1.Quota
-	(*SetQuotaRequest)(nil),       // 59: sextant.metadata.v1.SetQuotaRequest
-	(*ListQuotasRequest)(nil),     // 60: sextant.metadata.v1.ListQuotasRequest
-	(*ListQuotasReply)(nil),       // 61: sextant.metadata.v1.ListQuotasReply
-	(*Snapshot)(nil),              // 62: sextant.metadata.v1.Snapshot
-	(*CreateSnapshotRequest)(nil), // 63: sextant.metadata.v1.CreateSnapshotRequest
-	(*CreateSnapshotReply)(nil),   // 64: sextant.metadata.v1.CreateSnapshotReply
-	(*DeleteSnapshotRequest)(nil), // 65: sextant.metadata.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotReply)(nil),   // 66: sextant.metadata.v1.DeleteSnapshotReply
-	(*TakeMomentRequest)(nil),     // 67: sextant.metadata.v1.TakeMomentRequest
-	(*TakeMomentReply)(nil),       // 68: sextant.metadata.v1.TakeMomentReply
-	(*ForgetMomentsRequest)(nil),  // 69: sextant.metadata.v1.ForgetMomentsRequest
-	(*ForgetMomentsReply)(nil),    // 70: sextant.metadata.v1.ForgetMomentsReply
-	(*NoteBackupRequest)(nil),     // 71: sextant.metadata.v1.NoteBackupRequest
-	(*NoteBackupReply)(nil),       // 72: sextant.metadata.v1.NoteBackupReply
-	(*OpenVolumeRequest)(nil),     // 73: sextant.metadata.v1.OpenVolumeRequest
-	(*OpenVolumeReply)(nil),       // 74: sextant.metadata.v1.OpenVolumeReply
-	(*Attachment)(nil),            // 75: sextant.metadata.v1.Attachment
-	(*NoteAttachedRequest)(nil),   // 76: sextant.metadata.v1.NoteAttachedRequest
-	(*NoteAttachedReply)(nil),     // 77: sextant.metadata.v1.NoteAttachedReply
-	(*OpenDoneRequest)(nil),       // 78: sextant.metadata.v1.OpenDoneRequest
-	(*OpenDoneReply)(nil),         // 79: sextant.metadata.v1.OpenDoneReply
-	(*EndOriginRequest)(nil),      // 80: sextant.metadata.v1.EndOriginRequest
-	(*EndOriginReply)(nil),        // 81: sextant.metadata.v1.EndOriginReply
-	(*NoteRewrittenRequest)(nil),  // 82: sextant.metadata.v1.NoteRewrittenRequest
-	(*NoteRewrittenReply)(nil),    // 83: sextant.metadata.v1.NoteRewrittenReply
-	(*CloseVolumeRequest)(nil),    // 84: sextant.metadata.v1.CloseVolumeRequest
-	(*CloseVolumeReply)(nil),      // 85: sextant.metadata.v1.CloseVolumeReply
-	(*SegmentHealth)(nil),         // 86: sextant.metadata.v1.SegmentHealth
-	(*RenewLeaseRequest)(nil),     // 87: sextant.metadata.v1.RenewLeaseRequest
-	(*ServedClient)(nil),          // 88: sextant.metadata.v1.ServedClient
-	(*LackingCopies)(nil),         // 89: sextant.metadata.v1.LackingCopies
-	(*ClientNames)(nil),           // 90: sextant.metadata.v1.ClientNames
-	(*NodeStart)(nil),             // 91: sextant.metadata.v1.NodeStart
-	(*PGMembership)(nil),          // 92: sextant.metadata.v1.PGMembership
-	(*RenewLeaseReply)(nil),       // 93: sextant.metadata.v1.RenewLeaseReply
-	(*RenewLeasesRequest)(nil),    // 94: sextant.metadata.v1.RenewLeasesRequest
-	(*RenewLeasesReply)(nil),      // 95: sextant.metadata.v1.RenewLeasesReply
-	(*RenewedLease)(nil),          // 96: sextant.metadata.v1.RenewedLease
-	(*NodeRef)(nil),               // 97: sextant.metadata.v1.NodeRef
-	(*Segment)(nil),               // 98: sextant.metadata.v1.Segment
-	(*QuorumSet)(nil),             // 99: sextant.metadata.v1.QuorumSet
-	(*PG)(nil),                    // 100: sextant.metadata.v1.PG
-	(*EnsurePGRequest)(nil),       // 101: sextant.metadata.v1.EnsurePGRequest
-	(*ListPGsRequest)(nil),        // 102: sextant.metadata.v1.ListPGsRequest
-	(*PGsReply)(nil),              // 103: sextant.metadata.v1.PGsReply
-	(*ReplaceSegmentRequest)(nil), // 104: sextant.metadata.v1.ReplaceSegmentRequest
-	(*ReduceGroupRequest)(nil),    // 105: sextant.metadata.v1.ReduceGroupRequest
-	(*RestoreGroupRequest)(nil),   // 106: sextant.metadata.v1.RestoreGroupRequest
-	(*ChangeRequest)(nil),         // 107: sextant.metadata.v1.ChangeRequest
-	(*TrustGroupRequest)(nil),     // 108: sextant.metadata.v1.TrustGroupRequest
-	(*TrustGroupReply)(nil),       // 109: sextant.metadata.v1.TrustGroupReply
-	(*Member)(nil),                // 110: sextant.metadata.v1.Member
-	(*MemberCondition)(nil),       // 111: sextant.metadata.v1.MemberCondition
-	(*ClusterInfoRequest)(nil),    // 112: sextant.metadata.v1.ClusterInfoRequest
-	(*ClusterInfoReply)(nil),      // 113: sextant.metadata.v1.ClusterInfoReply
-	(*JoinRequest)(nil),           // 114: sextant.metadata.v1.JoinRequest
-	(*JoinReply)(nil),             // 115: sextant.metadata.v1.JoinReply
-	(*RemoveMemberRequest)(nil),   // 116: sextant.metadata.v1.RemoveMemberRequest
-	(*RemoveMemberReply)(nil),     // 117: sextant.metadata.v1.RemoveMemberReply
-	(*UpgradeRequest)(nil),        // 118: sextant.metadata.v1.UpgradeRequest
-	(*UpgradeReply)(nil),          // 119: sextant.metadata.v1.UpgradeReply
-	(*GetSettingsRequest)(nil),    // 120: sextant.metadata.v1.GetSettingsRequest
-	(*SettingsReply)(nil),         // 121: sextant.metadata.v1.SettingsReply
-	(*Setting)(nil),               // 122: sextant.metadata.v1.Setting
-	(*SetSettingsRequest)(nil),    // 123: sextant.metadata.v1.SetSettingsRequest
-	(*SettingChange)(nil),         // 124: sextant.metadata.v1.SettingChange
-	(*PauseChangesRequest)(nil),   // 125: sextant.metadata.v1.PauseChangesRequest
-	(*PauseChangesReply)(nil),     // 126: sextant.metadata.v1.PauseChangesReply
-	(*RebalanceRequest)(nil),      // 127: sextant.metadata.v1.RebalanceRequest
-	(*RebalanceReply)(nil),        // 128: sextant.metadata.v1.RebalanceReply
-	(*DiskShare)(nil),             // 129: sextant.metadata.v1.DiskShare
-	(*Event)(nil),                 // 130: sextant.metadata.v1.Event
-	(*ListEventsRequest)(nil),     // 131: sextant.metadata.v1.ListEventsRequest
-	(*ListEventsReply)(nil),       // 132: sextant.metadata.v1.ListEventsReply
-	(*Problem)(nil),               // 133: sextant.metadata.v1.Problem
-	(*VolumeStatus)(nil),          // 134: sextant.metadata.v1.VolumeStatus
-	(*MapVolumesRequest)(nil),     // 135: sextant.metadata.v1.MapVolumesRequest
-	(*MapVolumesReply)(nil),       // 136: sextant.metadata.v1.MapVolumesReply
-	(*VolumeMap)(nil),             // 137: sextant.metadata.v1.VolumeMap
-	(*ReducedPG)(nil),             // 138: sextant.metadata.v1.ReducedPG
-	(*PGChange)(nil),              // 139: sextant.metadata.v1.PGChange
-	(*DamageReport)(nil),          // 140: sextant.metadata.v1.DamageReport
-	(*StatusRequest)(nil),         // 141: sextant.metadata.v1.StatusRequest
-	(*StatusReply)(nil),           // 142: sextant.metadata.v1.StatusReply
-	(*ActiveWriter)(nil),          // 143: sextant.metadata.v1.ActiveWriter
-	(*Roll)(nil),                  // 144: sextant.metadata.v1.Roll
-	nil,                           // 145: sextant.metadata.v1.RenewLeaseRequest.CountersEntry
-	nil,                           // 146: sextant.metadata.v1.VolumeStatus.CountersEntry
+	(*VolumeBackup)(nil),          // 40: sextant.metadata.v1.VolumeBackup
+	(*Access)(nil),                // 41: sextant.metadata.v1.Access
+	(*AllowedClient)(nil),         // 42: sextant.metadata.v1.AllowedClient
+	(*VolumeKeys)(nil),            // 43: sextant.metadata.v1.VolumeKeys
+	(*KeyHolder)(nil),             // 44: sextant.metadata.v1.KeyHolder
+	(*Origin)(nil),                // 45: sextant.metadata.v1.Origin
+	(*CreateVolumeRequest)(nil),   // 46: sextant.metadata.v1.CreateVolumeRequest
+	(*VolumeReply)(nil),           // 47: sextant.metadata.v1.VolumeReply
+	(*ListVolumesRequest)(nil),    // 48: sextant.metadata.v1.ListVolumesRequest
+	(*ListVolumesReply)(nil),      // 49: sextant.metadata.v1.ListVolumesReply
+	(*GetVolumeRequest)(nil),      // 50: sextant.metadata.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),   // 51: sextant.metadata.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),   // 52: sextant.metadata.v1.DeleteVolumeRequest
+	(*DeleteVolumeReply)(nil),     // 53: sextant.metadata.v1.DeleteVolumeReply
+	(*UndeleteVolumeRequest)(nil), // 54: sextant.metadata.v1.UndeleteVolumeRequest
+	(*RenameVolumeRequest)(nil),   // 55: sextant.metadata.v1.RenameVolumeRequest
+	(*SetVolumeRequest)(nil),      // 56: sextant.metadata.v1.SetVolumeRequest
+	(*ChangeAccessRequest)(nil),   // 57: sextant.metadata.v1.ChangeAccessRequest
+	(*SetVolumeKeysRequest)(nil),  // 58: sextant.metadata.v1.SetVolumeKeysRequest
+	(*Quota)(nil),                 // 59: sextant.metadata.v1.Quota
+	(*SetQuotaRequest)(nil),       // 60: sextant.metadata.v1.SetQuotaRequest
+	(*ListQuotasRequest)(nil),     // 61: sextant.metadata.v1.ListQuotasRequest
+	(*ListQuotasReply)(nil),       // 62: sextant.metadata.v1.ListQuotasReply
+	(*Snapshot)(nil),              // 63: sextant.metadata.v1.Snapshot
+	(*CreateSnapshotRequest)(nil), // 64: sextant.metadata.v1.CreateSnapshotRequest
+	(*CreateSnapshotReply)(nil),   // 65: sextant.metadata.v1.CreateSnapshotReply
+	(*DeleteSnapshotRequest)(nil), // 66: sextant.metadata.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotReply)(nil),   // 67: sextant.metadata.v1.DeleteSnapshotReply
+	(*TakeMomentRequest)(nil),     // 68: sextant.metadata.v1.TakeMomentRequest
+	(*TakeMomentReply)(nil),       // 69: sextant.metadata.v1.TakeMomentReply
+	(*ForgetMomentsRequest)(nil),  // 70: sextant.metadata.v1.ForgetMomentsRequest
+	(*ForgetMomentsReply)(nil),    // 71: sextant.metadata.v1.ForgetMomentsReply
+	(*NoteBackupRequest)(nil),     // 72: sextant.metadata.v1.NoteBackupRequest
+	(*NoteBackupReply)(nil),       // 73: sextant.metadata.v1.NoteBackupReply
+	(*OpenVolumeRequest)(nil),     // 74: sextant.metadata.v1.OpenVolumeRequest
+	(*OpenVolumeReply)(nil),       // 75: sextant.metadata.v1.OpenVolumeReply
+	(*Attachment)(nil),            // 76: sextant.metadata.v1.Attachment
+	(*NoteAttachedRequest)(nil),   // 77: sextant.metadata.v1.NoteAttachedRequest
+	(*NoteAttachedReply)(nil),     // 78: sextant.metadata.v1.NoteAttachedReply
+	(*OpenDoneRequest)(nil),       // 79: sextant.metadata.v1.OpenDoneRequest
+	(*OpenDoneReply)(nil),         // 80: sextant.metadata.v1.OpenDoneReply
+	(*EndOriginRequest)(nil),      // 81: sextant.metadata.v1.EndOriginRequest
+	(*EndOriginReply)(nil),        // 82: sextant.metadata.v1.EndOriginReply
+	(*NoteRewrittenRequest)(nil),  // 83: sextant.metadata.v1.NoteRewrittenRequest
+	(*NoteRewrittenReply)(nil),    // 84: sextant.metadata.v1.NoteRewrittenReply
+	(*CloseVolumeRequest)(nil),    // 85: sextant.metadata.v1.CloseVolumeRequest
+	(*CloseVolumeReply)(nil),      // 86: sextant.metadata.v1.CloseVolumeReply
+	(*SegmentHealth)(nil),         // 87: sextant.metadata.v1.SegmentHealth
+	(*RenewLeaseRequest)(nil),     // 88: sextant.metadata.v1.RenewLeaseRequest
+	(*ServedClient)(nil),          // 89: sextant.metadata.v1.ServedClient
+	(*LackingCopies)(nil),         // 90: sextant.metadata.v1.LackingCopies
+	(*ClientNames)(nil),           // 91: sextant.metadata.v1.ClientNames
+	(*NodeStart)(nil),             // 92: sextant.metadata.v1.NodeStart
+	(*PGMembership)(nil),          // 93: sextant.metadata.v1.PGMembership
+	(*RenewLeaseReply)(nil),       // 94: sextant.metadata.v1.RenewLeaseReply
+	(*RenewLeasesRequest)(nil),    // 95: sextant.metadata.v1.RenewLeasesRequest
+	(*RenewLeasesReply)(nil),      // 96: sextant.metadata.v1.RenewLeasesReply
+	(*RenewedLease)(nil),          // 97: sextant.metadata.v1.RenewedLease
+	(*NodeRef)(nil),               // 98: sextant.metadata.v1.NodeRef
+	(*Segment)(nil),               // 99: sextant.metadata.v1.Segment
+	(*QuorumSet)(nil),             // 100: sextant.metadata.v1.QuorumSet
+	(*PG)(nil),                    // 101: sextant.metadata.v1.PG
+	(*EnsurePGRequest)(nil),       // 102: sextant.metadata.v1.EnsurePGRequest
+	(*ListPGsRequest)(nil),        // 103: sextant.metadata.v1.ListPGsRequest
+	(*PGsReply)(nil),              // 104: sextant.metadata.v1.PGsReply
+	(*ReplaceSegmentRequest)(nil), // 105: sextant.metadata.v1.ReplaceSegmentRequest
+	(*ReduceGroupRequest)(nil),    // 106: sextant.metadata.v1.ReduceGroupRequest
+	(*RestoreGroupRequest)(nil),   // 107: sextant.metadata.v1.RestoreGroupRequest
+	(*ChangeRequest)(nil),         // 108: sextant.metadata.v1.ChangeRequest
+	(*TrustGroupRequest)(nil),     // 109: sextant.metadata.v1.TrustGroupRequest
+	(*TrustGroupReply)(nil),       // 110: sextant.metadata.v1.TrustGroupReply
+	(*Member)(nil),                // 111: sextant.metadata.v1.Member
+	(*MemberCondition)(nil),       // 112: sextant.metadata.v1.MemberCondition
+	(*ClusterInfoRequest)(nil),    // 113: sextant.metadata.v1.ClusterInfoRequest
+	(*ClusterInfoReply)(nil),      // 114: sextant.metadata.v1.ClusterInfoReply
+	(*JoinRequest)(nil),           // 115: sextant.metadata.v1.JoinRequest
+	(*JoinReply)(nil),             // 116: sextant.metadata.v1.JoinReply
+	(*RemoveMemberRequest)(nil),   // 117: sextant.metadata.v1.RemoveMemberRequest
+	(*RemoveMemberReply)(nil),     // 118: sextant.metadata.v1.RemoveMemberReply
+	(*UpgradeRequest)(nil),        // 119: sextant.metadata.v1.UpgradeRequest
+	(*UpgradeReply)(nil),          // 120: sextant.metadata.v1.UpgradeReply
+	(*GetSettingsRequest)(nil),    // 121: sextant.metadata.v1.GetSettingsRequest
+	(*SettingsReply)(nil),         // 122: sextant.metadata.v1.SettingsReply
+	(*Setting)(nil),               // 123: sextant.metadata.v1.Setting
+	(*SetSettingsRequest)(nil),    // 124: sextant.metadata.v1.SetSettingsRequest
+	(*SettingChange)(nil),         // 125: sextant.metadata.v1.SettingChange
+	(*PauseChangesRequest)(nil),   // 126: sextant.metadata.v1.PauseChangesRequest
+	(*PauseChangesReply)(nil),     // 127: sextant.metadata.v1.PauseChangesReply
+	(*RebalanceRequest)(nil),      // 128: sextant.metadata.v1.RebalanceRequest
+	(*RebalanceReply)(nil),        // 129: sextant.metadata.v1.RebalanceReply
+	(*DiskShare)(nil),             // 130: sextant.metadata.v1.DiskShare
+	(*Event)(nil),                 // 131: sextant.metadata.v1.Event
+	(*ListEventsRequest)(nil),     // 132: sextant.metadata.v1.ListEventsRequest
+	(*ListEventsReply)(nil),       // 133: sextant.metadata.v1.ListEventsReply
+	(*Problem)(nil),               // 134: sextant.metadata.v1.Problem
+	(*VolumeStatus)(nil),          // 135: sextant.metadata.v1.VolumeStatus
+	(*MapVolumesRequest)(nil),     // 136: sextant.metadata.v1.MapVolumesRequest
+	(*MapVolumesReply)(nil),       // 137: sextant.metadata.v1.MapVolumesReply
+	(*VolumeMap)(nil),             // 138: sextant.metadata.v1.VolumeMap
+	(*ReducedPG)(nil),             // 139: sextant.metadata.v1.ReducedPG
+	(*PGChange)(nil),              // 140: sextant.metadata.v1.PGChange
+	(*DamageReport)(nil),          // 141: sextant.metadata.v1.DamageReport
+	(*StatusRequest)(nil),         // 142: sextant.metadata.v1.StatusRequest
+	(*StatusReply)(nil),           // 143: sextant.metadata.v1.StatusReply
+	(*ActiveWriter)(nil),          // 144: sextant.metadata.v1.ActiveWriter
+	(*Roll)(nil),                  // 145: sextant.metadata.v1.Roll
+	nil,                           // 146: sextant.metadata.v1.RenewLeaseRequest.CountersEntry
+	nil,                           // 147: sextant.metadata.v1.VolumeStatus.CountersEntry
 }
 var file_metadata_metadatapb_api_proto_depIdxs = []int32{
 	6,   // 0: sextant.metadata.v1.ReportGatewayRequest.notices:type_name -> sextant.metadata.v1.GatewayNotice
@@ -10983,15 +11087,15 @@ var file_metadata_metadatapb_api_proto_depIdxs = []int32{
 	18,  // 5: sextant.metadata.v1.HeartbeatRequest.health:type_name -> sextant.metadata.v1.DiskHealth
 	17,  // 6: sextant.metadata.v1.HeartbeatRequest.uses:type_name -> sextant.metadata.v1.VolumeUse
 	22,  // 7: sextant.metadata.v1.HeartbeatRequest.reached:type_name -> sextant.metadata.v1.Reached
-	143, // 8: sextant.metadata.v1.HeartbeatRequest.writers:type_name -> sextant.metadata.v1.ActiveWriter
+	144, // 8: sextant.metadata.v1.HeartbeatRequest.writers:type_name -> sextant.metadata.v1.ActiveWriter
 	20,  // 9: sextant.metadata.v1.DiskHealth.scrub:type_name -> sextant.metadata.v1.Scrub
 	19,  // 10: sextant.metadata.v1.DiskHealth.pulls:type_name -> sextant.metadata.v1.Pulls
 	1,   // 11: sextant.metadata.v1.HeartbeatReply.state:type_name -> sextant.metadata.v1.NodeState
 	14,  // 12: sextant.metadata.v1.HeartbeatReply.drop:type_name -> sextant.metadata.v1.SegmentRef
 	27,  // 13: sextant.metadata.v1.HeartbeatReply.trust:type_name -> sextant.metadata.v1.TrustedSegment
-	97,  // 14: sextant.metadata.v1.HeartbeatReply.ask:type_name -> sextant.metadata.v1.NodeRef
+	98,  // 14: sextant.metadata.v1.HeartbeatReply.ask:type_name -> sextant.metadata.v1.NodeRef
 	39,  // 15: sextant.metadata.v1.Card.volume:type_name -> sextant.metadata.v1.Volume
-	103, // 16: sextant.metadata.v1.Card.group:type_name -> sextant.metadata.v1.PGsReply
+	104, // 16: sextant.metadata.v1.Card.group:type_name -> sextant.metadata.v1.PGsReply
 	26,  // 17: sextant.metadata.v1.ListCopiesRequest.copies:type_name -> sextant.metadata.v1.ListedCopy
 	14,  // 18: sextant.metadata.v1.ListedCopy.ref:type_name -> sextant.metadata.v1.SegmentRef
 	14,  // 19: sextant.metadata.v1.TrustedSegment.ref:type_name -> sextant.metadata.v1.SegmentRef
@@ -11000,188 +11104,189 @@ var file_metadata_metadatapb_api_proto_depIdxs = []int32{
 	28,  // 22: sextant.metadata.v1.ListNodesReply.nodes:type_name -> sextant.metadata.v1.Node
 	1,   // 23: sextant.metadata.v1.SetNodeStateRequest.state:type_name -> sextant.metadata.v1.NodeState
 	2,   // 24: sextant.metadata.v1.Volume.open_state:type_name -> sextant.metadata.v1.OpenState
-	44,  // 25: sextant.metadata.v1.Volume.origin:type_name -> sextant.metadata.v1.Origin
-	40,  // 26: sextant.metadata.v1.Volume.access:type_name -> sextant.metadata.v1.Access
-	42,  // 27: sextant.metadata.v1.Volume.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	41,  // 28: sextant.metadata.v1.Access.clients:type_name -> sextant.metadata.v1.AllowedClient
-	43,  // 29: sextant.metadata.v1.VolumeKeys.holders:type_name -> sextant.metadata.v1.KeyHolder
-	44,  // 30: sextant.metadata.v1.CreateVolumeRequest.origin:type_name -> sextant.metadata.v1.Origin
-	40,  // 31: sextant.metadata.v1.CreateVolumeRequest.access:type_name -> sextant.metadata.v1.Access
-	42,  // 32: sextant.metadata.v1.CreateVolumeRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	39,  // 33: sextant.metadata.v1.VolumeReply.volume:type_name -> sextant.metadata.v1.Volume
-	39,  // 34: sextant.metadata.v1.ListVolumesReply.volumes:type_name -> sextant.metadata.v1.Volume
-	41,  // 35: sextant.metadata.v1.ChangeAccessRequest.allow:type_name -> sextant.metadata.v1.AllowedClient
-	42,  // 36: sextant.metadata.v1.SetVolumeKeysRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
-	58,  // 37: sextant.metadata.v1.ListQuotasReply.quotas:type_name -> sextant.metadata.v1.Quota
-	62,  // 38: sextant.metadata.v1.CreateSnapshotRequest.snapshot:type_name -> sextant.metadata.v1.Snapshot
-	62,  // 39: sextant.metadata.v1.TakeMomentReply.taken:type_name -> sextant.metadata.v1.Snapshot
-	62,  // 40: sextant.metadata.v1.ForgetMomentsReply.snapshots:type_name -> sextant.metadata.v1.Snapshot
-	88,  // 41: sextant.metadata.v1.OpenVolumeRequest.caller:type_name -> sextant.metadata.v1.ServedClient
-	39,  // 42: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
-	75,  // 43: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
-	88,  // 44: sextant.metadata.v1.Attachment.caller:type_name -> sextant.metadata.v1.ServedClient
-	75,  // 45: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
-	3,   // 46: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
-	86,  // 47: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	145, // 48: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
-	92,  // 49: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
-	91,  // 50: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
-	90,  // 51: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
-	89,  // 52: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
-	22,  // 53: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
-	88,  // 54: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
-	92,  // 55: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
-	40,  // 56: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
-	144, // 57: sextant.metadata.v1.RenewLeaseReply.roll:type_name -> sextant.metadata.v1.Roll
-	92,  // 58: sextant.metadata.v1.RenewLeaseReply.misplaced:type_name -> sextant.metadata.v1.PGMembership
-	87,  // 59: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
-	96,  // 60: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
-	93,  // 61: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
-	0,   // 62: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
-	98,  // 63: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
-	99,  // 64: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
-	97,  // 65: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
-	100, // 66: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
-	111, // 67: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 68: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
-	111, // 69: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
-	110, // 70: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
-	122, // 71: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
-	124, // 72: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
-	129, // 73: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
-	130, // 74: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
-	39,  // 75: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
-	86,  // 76: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
-	146, // 77: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
-	139, // 78: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
-	138, // 79: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
-	137, // 80: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
-	15,  // 81: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
-	110, // 82: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
-	28,  // 83: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
-	134, // 84: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
-	140, // 85: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
-	133, // 86: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
-	5,   // 87: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
-	133, // 88: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
-	75,  // 89: sextant.metadata.v1.Roll.attached:type_name -> sextant.metadata.v1.Attachment
-	12,  // 90: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
-	16,  // 91: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
-	29,  // 92: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
-	31,  // 93: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
-	33,  // 94: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
-	35,  // 95: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
-	37,  // 96: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
-	24,  // 97: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
-	45,  // 98: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
-	47,  // 99: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
-	49,  // 100: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
-	50,  // 101: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
-	51,  // 102: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
-	54,  // 103: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
-	55,  // 104: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
-	56,  // 105: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
-	53,  // 106: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
-	57,  // 107: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
-	59,  // 108: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
-	60,  // 109: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
-	63,  // 110: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
-	65,  // 111: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
-	67,  // 112: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
-	69,  // 113: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
-	73,  // 114: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
-	78,  // 115: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
-	84,  // 116: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
-	80,  // 117: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
-	82,  // 118: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
-	76,  // 119: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
-	87,  // 120: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
-	94,  // 121: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
-	71,  // 122: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
-	101, // 123: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
-	102, // 124: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
-	104, // 125: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
-	105, // 126: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
-	106, // 127: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
-	107, // 128: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 129: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
-	107, // 130: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
-	108, // 131: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
-	141, // 132: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
-	135, // 133: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
-	131, // 134: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
-	112, // 135: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
-	114, // 136: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
-	116, // 137: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
-	118, // 138: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
-	120, // 139: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
-	123, // 140: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
-	125, // 141: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
-	127, // 142: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
-	7,   // 143: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
-	9,   // 144: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
-	4,   // 145: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
-	13,  // 146: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
-	21,  // 147: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
-	30,  // 148: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
-	32,  // 149: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
-	34,  // 150: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
-	36,  // 151: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
-	38,  // 152: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
-	25,  // 153: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
-	46,  // 154: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
-	48,  // 155: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
-	46,  // 156: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 157: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
-	52,  // 158: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
-	46,  // 159: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 160: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 161: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 162: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
-	46,  // 163: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
-	61,  // 164: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
-	61,  // 165: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
-	64,  // 166: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
-	66,  // 167: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
-	68,  // 168: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
-	70,  // 169: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
-	74,  // 170: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
-	79,  // 171: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
-	85,  // 172: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
-	81,  // 173: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
-	83,  // 174: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
-	77,  // 175: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
-	93,  // 176: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
-	95,  // 177: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
-	72,  // 178: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
-	103, // 179: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
-	103, // 180: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
-	103, // 181: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
-	103, // 182: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 183: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
-	103, // 184: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
-	103, // 185: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
-	103, // 186: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
-	109, // 187: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
-	142, // 188: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
-	136, // 189: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
-	132, // 190: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
-	113, // 191: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
-	115, // 192: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
-	117, // 193: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
-	119, // 194: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
-	121, // 195: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	121, // 196: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
-	126, // 197: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
-	128, // 198: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
-	8,   // 199: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
-	10,  // 200: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
-	4,   // 201: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
-	146, // [146:202] is the sub-list for method output_type
-	90,  // [90:146] is the sub-list for method input_type
-	90,  // [90:90] is the sub-list for extension type_name
-	90,  // [90:90] is the sub-list for extension extendee
-	0,   // [0:90] is the sub-list for field type_name
+	45,  // 25: sextant.metadata.v1.Volume.origin:type_name -> sextant.metadata.v1.Origin
+	41,  // 26: sextant.metadata.v1.Volume.access:type_name -> sextant.metadata.v1.Access
+	43,  // 27: sextant.metadata.v1.Volume.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	40,  // 28: sextant.metadata.v1.Volume.backup:type_name -> sextant.metadata.v1.VolumeBackup
+	42,  // 29: sextant.metadata.v1.Access.clients:type_name -> sextant.metadata.v1.AllowedClient
+	44,  // 30: sextant.metadata.v1.VolumeKeys.holders:type_name -> sextant.metadata.v1.KeyHolder
+	45,  // 31: sextant.metadata.v1.CreateVolumeRequest.origin:type_name -> sextant.metadata.v1.Origin
+	41,  // 32: sextant.metadata.v1.CreateVolumeRequest.access:type_name -> sextant.metadata.v1.Access
+	43,  // 33: sextant.metadata.v1.CreateVolumeRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	39,  // 34: sextant.metadata.v1.VolumeReply.volume:type_name -> sextant.metadata.v1.Volume
+	39,  // 35: sextant.metadata.v1.ListVolumesReply.volumes:type_name -> sextant.metadata.v1.Volume
+	42,  // 36: sextant.metadata.v1.ChangeAccessRequest.allow:type_name -> sextant.metadata.v1.AllowedClient
+	43,  // 37: sextant.metadata.v1.SetVolumeKeysRequest.keys:type_name -> sextant.metadata.v1.VolumeKeys
+	59,  // 38: sextant.metadata.v1.ListQuotasReply.quotas:type_name -> sextant.metadata.v1.Quota
+	63,  // 39: sextant.metadata.v1.CreateSnapshotRequest.snapshot:type_name -> sextant.metadata.v1.Snapshot
+	63,  // 40: sextant.metadata.v1.TakeMomentReply.taken:type_name -> sextant.metadata.v1.Snapshot
+	63,  // 41: sextant.metadata.v1.ForgetMomentsReply.snapshots:type_name -> sextant.metadata.v1.Snapshot
+	89,  // 42: sextant.metadata.v1.OpenVolumeRequest.caller:type_name -> sextant.metadata.v1.ServedClient
+	39,  // 43: sextant.metadata.v1.OpenVolumeReply.volume:type_name -> sextant.metadata.v1.Volume
+	76,  // 44: sextant.metadata.v1.OpenVolumeReply.attached:type_name -> sextant.metadata.v1.Attachment
+	89,  // 45: sextant.metadata.v1.Attachment.caller:type_name -> sextant.metadata.v1.ServedClient
+	76,  // 46: sextant.metadata.v1.NoteAttachedRequest.attached:type_name -> sextant.metadata.v1.Attachment
+	3,   // 47: sextant.metadata.v1.SegmentHealth.state:type_name -> sextant.metadata.v1.SegmentState
+	87,  // 48: sextant.metadata.v1.RenewLeaseRequest.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	146, // 49: sextant.metadata.v1.RenewLeaseRequest.counters:type_name -> sextant.metadata.v1.RenewLeaseRequest.CountersEntry
+	93,  // 50: sextant.metadata.v1.RenewLeaseRequest.changing:type_name -> sextant.metadata.v1.PGMembership
+	92,  // 51: sextant.metadata.v1.RenewLeaseRequest.went_back:type_name -> sextant.metadata.v1.NodeStart
+	91,  // 52: sextant.metadata.v1.RenewLeaseRequest.clients:type_name -> sextant.metadata.v1.ClientNames
+	90,  // 53: sextant.metadata.v1.RenewLeaseRequest.lacking:type_name -> sextant.metadata.v1.LackingCopies
+	22,  // 54: sextant.metadata.v1.RenewLeaseRequest.reached:type_name -> sextant.metadata.v1.Reached
+	89,  // 55: sextant.metadata.v1.RenewLeaseRequest.served:type_name -> sextant.metadata.v1.ServedClient
+	93,  // 56: sextant.metadata.v1.RenewLeaseReply.changing:type_name -> sextant.metadata.v1.PGMembership
+	41,  // 57: sextant.metadata.v1.RenewLeaseReply.access:type_name -> sextant.metadata.v1.Access
+	145, // 58: sextant.metadata.v1.RenewLeaseReply.roll:type_name -> sextant.metadata.v1.Roll
+	93,  // 59: sextant.metadata.v1.RenewLeaseReply.misplaced:type_name -> sextant.metadata.v1.PGMembership
+	88,  // 60: sextant.metadata.v1.RenewLeasesRequest.leases:type_name -> sextant.metadata.v1.RenewLeaseRequest
+	97,  // 61: sextant.metadata.v1.RenewLeasesReply.leases:type_name -> sextant.metadata.v1.RenewedLease
+	94,  // 62: sextant.metadata.v1.RenewedLease.reply:type_name -> sextant.metadata.v1.RenewLeaseReply
+	0,   // 63: sextant.metadata.v1.RenewedLease.error:type_name -> sextant.metadata.v1.ErrorKind
+	99,  // 64: sextant.metadata.v1.PG.segments:type_name -> sextant.metadata.v1.Segment
+	100, // 65: sextant.metadata.v1.PG.sets:type_name -> sextant.metadata.v1.QuorumSet
+	98,  // 66: sextant.metadata.v1.PGsReply.nodes:type_name -> sextant.metadata.v1.NodeRef
+	101, // 67: sextant.metadata.v1.PGsReply.pgs:type_name -> sextant.metadata.v1.PG
+	112, // 68: sextant.metadata.v1.Member.condition:type_name -> sextant.metadata.v1.MemberCondition
+	111, // 69: sextant.metadata.v1.ClusterInfoReply.members:type_name -> sextant.metadata.v1.Member
+	112, // 70: sextant.metadata.v1.ClusterInfoReply.condition:type_name -> sextant.metadata.v1.MemberCondition
+	111, // 71: sextant.metadata.v1.JoinRequest.member:type_name -> sextant.metadata.v1.Member
+	123, // 72: sextant.metadata.v1.SettingsReply.settings:type_name -> sextant.metadata.v1.Setting
+	125, // 73: sextant.metadata.v1.SetSettingsRequest.changes:type_name -> sextant.metadata.v1.SettingChange
+	130, // 74: sextant.metadata.v1.RebalanceReply.disks:type_name -> sextant.metadata.v1.DiskShare
+	131, // 75: sextant.metadata.v1.ListEventsReply.events:type_name -> sextant.metadata.v1.Event
+	39,  // 76: sextant.metadata.v1.VolumeStatus.volume:type_name -> sextant.metadata.v1.Volume
+	87,  // 77: sextant.metadata.v1.VolumeStatus.unhealthy:type_name -> sextant.metadata.v1.SegmentHealth
+	147, // 78: sextant.metadata.v1.VolumeStatus.counters:type_name -> sextant.metadata.v1.VolumeStatus.CountersEntry
+	140, // 79: sextant.metadata.v1.VolumeStatus.changes:type_name -> sextant.metadata.v1.PGChange
+	139, // 80: sextant.metadata.v1.VolumeStatus.reduced:type_name -> sextant.metadata.v1.ReducedPG
+	138, // 81: sextant.metadata.v1.MapVolumesReply.maps:type_name -> sextant.metadata.v1.VolumeMap
+	15,  // 82: sextant.metadata.v1.DamageReport.segment:type_name -> sextant.metadata.v1.SegmentReport
+	111, // 83: sextant.metadata.v1.StatusReply.members:type_name -> sextant.metadata.v1.Member
+	28,  // 84: sextant.metadata.v1.StatusReply.nodes:type_name -> sextant.metadata.v1.Node
+	135, // 85: sextant.metadata.v1.StatusReply.volumes:type_name -> sextant.metadata.v1.VolumeStatus
+	141, // 86: sextant.metadata.v1.StatusReply.damage:type_name -> sextant.metadata.v1.DamageReport
+	134, // 87: sextant.metadata.v1.StatusReply.problems:type_name -> sextant.metadata.v1.Problem
+	5,   // 88: sextant.metadata.v1.StatusReply.gateways:type_name -> sextant.metadata.v1.Gateway
+	134, // 89: sextant.metadata.v1.StatusReply.warnings:type_name -> sextant.metadata.v1.Problem
+	76,  // 90: sextant.metadata.v1.Roll.attached:type_name -> sextant.metadata.v1.Attachment
+	12,  // 91: sextant.metadata.v1.Metadata.RegisterNode:input_type -> sextant.metadata.v1.RegisterNodeRequest
+	16,  // 92: sextant.metadata.v1.Metadata.Heartbeat:input_type -> sextant.metadata.v1.HeartbeatRequest
+	29,  // 93: sextant.metadata.v1.Metadata.ListNodes:input_type -> sextant.metadata.v1.ListNodesRequest
+	31,  // 94: sextant.metadata.v1.Metadata.SetNodeState:input_type -> sextant.metadata.v1.SetNodeStateRequest
+	33,  // 95: sextant.metadata.v1.Metadata.ScrubNode:input_type -> sextant.metadata.v1.ScrubNodeRequest
+	35,  // 96: sextant.metadata.v1.Metadata.MaintainNode:input_type -> sextant.metadata.v1.MaintainNodeRequest
+	37,  // 97: sextant.metadata.v1.Metadata.ReplaceNodes:input_type -> sextant.metadata.v1.ReplaceNodesRequest
+	24,  // 98: sextant.metadata.v1.Metadata.ListCopies:input_type -> sextant.metadata.v1.ListCopiesRequest
+	46,  // 99: sextant.metadata.v1.Metadata.CreateVolume:input_type -> sextant.metadata.v1.CreateVolumeRequest
+	48,  // 100: sextant.metadata.v1.Metadata.ListVolumes:input_type -> sextant.metadata.v1.ListVolumesRequest
+	50,  // 101: sextant.metadata.v1.Metadata.GetVolume:input_type -> sextant.metadata.v1.GetVolumeRequest
+	51,  // 102: sextant.metadata.v1.Metadata.ResizeVolume:input_type -> sextant.metadata.v1.ResizeVolumeRequest
+	52,  // 103: sextant.metadata.v1.Metadata.DeleteVolume:input_type -> sextant.metadata.v1.DeleteVolumeRequest
+	55,  // 104: sextant.metadata.v1.Metadata.RenameVolume:input_type -> sextant.metadata.v1.RenameVolumeRequest
+	56,  // 105: sextant.metadata.v1.Metadata.SetVolume:input_type -> sextant.metadata.v1.SetVolumeRequest
+	57,  // 106: sextant.metadata.v1.Metadata.ChangeAccess:input_type -> sextant.metadata.v1.ChangeAccessRequest
+	54,  // 107: sextant.metadata.v1.Metadata.UndeleteVolume:input_type -> sextant.metadata.v1.UndeleteVolumeRequest
+	58,  // 108: sextant.metadata.v1.Metadata.SetVolumeKeys:input_type -> sextant.metadata.v1.SetVolumeKeysRequest
+	60,  // 109: sextant.metadata.v1.Metadata.SetQuota:input_type -> sextant.metadata.v1.SetQuotaRequest
+	61,  // 110: sextant.metadata.v1.Metadata.ListQuotas:input_type -> sextant.metadata.v1.ListQuotasRequest
+	64,  // 111: sextant.metadata.v1.Metadata.CreateSnapshot:input_type -> sextant.metadata.v1.CreateSnapshotRequest
+	66,  // 112: sextant.metadata.v1.Metadata.DeleteSnapshot:input_type -> sextant.metadata.v1.DeleteSnapshotRequest
+	68,  // 113: sextant.metadata.v1.Metadata.TakeMoment:input_type -> sextant.metadata.v1.TakeMomentRequest
+	70,  // 114: sextant.metadata.v1.Metadata.ForgetMoments:input_type -> sextant.metadata.v1.ForgetMomentsRequest
+	74,  // 115: sextant.metadata.v1.Metadata.OpenVolume:input_type -> sextant.metadata.v1.OpenVolumeRequest
+	79,  // 116: sextant.metadata.v1.Metadata.OpenDone:input_type -> sextant.metadata.v1.OpenDoneRequest
+	85,  // 117: sextant.metadata.v1.Metadata.CloseVolume:input_type -> sextant.metadata.v1.CloseVolumeRequest
+	81,  // 118: sextant.metadata.v1.Metadata.EndOrigin:input_type -> sextant.metadata.v1.EndOriginRequest
+	83,  // 119: sextant.metadata.v1.Metadata.NoteRewritten:input_type -> sextant.metadata.v1.NoteRewrittenRequest
+	77,  // 120: sextant.metadata.v1.Metadata.NoteAttached:input_type -> sextant.metadata.v1.NoteAttachedRequest
+	88,  // 121: sextant.metadata.v1.Metadata.RenewLease:input_type -> sextant.metadata.v1.RenewLeaseRequest
+	95,  // 122: sextant.metadata.v1.Metadata.RenewLeases:input_type -> sextant.metadata.v1.RenewLeasesRequest
+	72,  // 123: sextant.metadata.v1.Metadata.NoteBackup:input_type -> sextant.metadata.v1.NoteBackupRequest
+	102, // 124: sextant.metadata.v1.Metadata.EnsurePG:input_type -> sextant.metadata.v1.EnsurePGRequest
+	103, // 125: sextant.metadata.v1.Metadata.ListPGs:input_type -> sextant.metadata.v1.ListPGsRequest
+	105, // 126: sextant.metadata.v1.Metadata.ReplaceSegment:input_type -> sextant.metadata.v1.ReplaceSegmentRequest
+	106, // 127: sextant.metadata.v1.Metadata.ReduceGroup:input_type -> sextant.metadata.v1.ReduceGroupRequest
+	107, // 128: sextant.metadata.v1.Metadata.RestoreGroup:input_type -> sextant.metadata.v1.RestoreGroupRequest
+	108, // 129: sextant.metadata.v1.Metadata.MarkHydrated:input_type -> sextant.metadata.v1.ChangeRequest
+	108, // 130: sextant.metadata.v1.Metadata.FinishChange:input_type -> sextant.metadata.v1.ChangeRequest
+	108, // 131: sextant.metadata.v1.Metadata.CancelChange:input_type -> sextant.metadata.v1.ChangeRequest
+	109, // 132: sextant.metadata.v1.Metadata.TrustGroup:input_type -> sextant.metadata.v1.TrustGroupRequest
+	142, // 133: sextant.metadata.v1.Metadata.Status:input_type -> sextant.metadata.v1.StatusRequest
+	136, // 134: sextant.metadata.v1.Metadata.MapVolumes:input_type -> sextant.metadata.v1.MapVolumesRequest
+	132, // 135: sextant.metadata.v1.Metadata.ListEvents:input_type -> sextant.metadata.v1.ListEventsRequest
+	113, // 136: sextant.metadata.v1.Metadata.ClusterInfo:input_type -> sextant.metadata.v1.ClusterInfoRequest
+	115, // 137: sextant.metadata.v1.Metadata.Join:input_type -> sextant.metadata.v1.JoinRequest
+	117, // 138: sextant.metadata.v1.Metadata.RemoveMember:input_type -> sextant.metadata.v1.RemoveMemberRequest
+	119, // 139: sextant.metadata.v1.Metadata.Upgrade:input_type -> sextant.metadata.v1.UpgradeRequest
+	121, // 140: sextant.metadata.v1.Metadata.GetSettings:input_type -> sextant.metadata.v1.GetSettingsRequest
+	124, // 141: sextant.metadata.v1.Metadata.SetSettings:input_type -> sextant.metadata.v1.SetSettingsRequest
+	126, // 142: sextant.metadata.v1.Metadata.PauseChanges:input_type -> sextant.metadata.v1.PauseChangesRequest
+	128, // 143: sextant.metadata.v1.Metadata.Rebalance:input_type -> sextant.metadata.v1.RebalanceRequest
+	7,   // 144: sextant.metadata.v1.Gateways.ReportGateway:input_type -> sextant.metadata.v1.ReportGatewayRequest
+	9,   // 145: sextant.metadata.v1.Gateways.RemoveGateway:input_type -> sextant.metadata.v1.RemoveGatewayRequest
+	4,   // 146: sextant.metadata.v1.Relay.Relay:input_type -> sextant.metadata.v1.RelayFrame
+	13,  // 147: sextant.metadata.v1.Metadata.RegisterNode:output_type -> sextant.metadata.v1.RegisterNodeReply
+	21,  // 148: sextant.metadata.v1.Metadata.Heartbeat:output_type -> sextant.metadata.v1.HeartbeatReply
+	30,  // 149: sextant.metadata.v1.Metadata.ListNodes:output_type -> sextant.metadata.v1.ListNodesReply
+	32,  // 150: sextant.metadata.v1.Metadata.SetNodeState:output_type -> sextant.metadata.v1.SetNodeStateReply
+	34,  // 151: sextant.metadata.v1.Metadata.ScrubNode:output_type -> sextant.metadata.v1.ScrubNodeReply
+	36,  // 152: sextant.metadata.v1.Metadata.MaintainNode:output_type -> sextant.metadata.v1.MaintainNodeReply
+	38,  // 153: sextant.metadata.v1.Metadata.ReplaceNodes:output_type -> sextant.metadata.v1.ReplaceNodesReply
+	25,  // 154: sextant.metadata.v1.Metadata.ListCopies:output_type -> sextant.metadata.v1.ListCopiesReply
+	47,  // 155: sextant.metadata.v1.Metadata.CreateVolume:output_type -> sextant.metadata.v1.VolumeReply
+	49,  // 156: sextant.metadata.v1.Metadata.ListVolumes:output_type -> sextant.metadata.v1.ListVolumesReply
+	47,  // 157: sextant.metadata.v1.Metadata.GetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	47,  // 158: sextant.metadata.v1.Metadata.ResizeVolume:output_type -> sextant.metadata.v1.VolumeReply
+	53,  // 159: sextant.metadata.v1.Metadata.DeleteVolume:output_type -> sextant.metadata.v1.DeleteVolumeReply
+	47,  // 160: sextant.metadata.v1.Metadata.RenameVolume:output_type -> sextant.metadata.v1.VolumeReply
+	47,  // 161: sextant.metadata.v1.Metadata.SetVolume:output_type -> sextant.metadata.v1.VolumeReply
+	47,  // 162: sextant.metadata.v1.Metadata.ChangeAccess:output_type -> sextant.metadata.v1.VolumeReply
+	47,  // 163: sextant.metadata.v1.Metadata.UndeleteVolume:output_type -> sextant.metadata.v1.VolumeReply
+	47,  // 164: sextant.metadata.v1.Metadata.SetVolumeKeys:output_type -> sextant.metadata.v1.VolumeReply
+	62,  // 165: sextant.metadata.v1.Metadata.SetQuota:output_type -> sextant.metadata.v1.ListQuotasReply
+	62,  // 166: sextant.metadata.v1.Metadata.ListQuotas:output_type -> sextant.metadata.v1.ListQuotasReply
+	65,  // 167: sextant.metadata.v1.Metadata.CreateSnapshot:output_type -> sextant.metadata.v1.CreateSnapshotReply
+	67,  // 168: sextant.metadata.v1.Metadata.DeleteSnapshot:output_type -> sextant.metadata.v1.DeleteSnapshotReply
+	69,  // 169: sextant.metadata.v1.Metadata.TakeMoment:output_type -> sextant.metadata.v1.TakeMomentReply
+	71,  // 170: sextant.metadata.v1.Metadata.ForgetMoments:output_type -> sextant.metadata.v1.ForgetMomentsReply
+	75,  // 171: sextant.metadata.v1.Metadata.OpenVolume:output_type -> sextant.metadata.v1.OpenVolumeReply
+	80,  // 172: sextant.metadata.v1.Metadata.OpenDone:output_type -> sextant.metadata.v1.OpenDoneReply
+	86,  // 173: sextant.metadata.v1.Metadata.CloseVolume:output_type -> sextant.metadata.v1.CloseVolumeReply
+	82,  // 174: sextant.metadata.v1.Metadata.EndOrigin:output_type -> sextant.metadata.v1.EndOriginReply
+	84,  // 175: sextant.metadata.v1.Metadata.NoteRewritten:output_type -> sextant.metadata.v1.NoteRewrittenReply
+	78,  // 176: sextant.metadata.v1.Metadata.NoteAttached:output_type -> sextant.metadata.v1.NoteAttachedReply
+	94,  // 177: sextant.metadata.v1.Metadata.RenewLease:output_type -> sextant.metadata.v1.RenewLeaseReply
+	96,  // 178: sextant.metadata.v1.Metadata.RenewLeases:output_type -> sextant.metadata.v1.RenewLeasesReply
+	73,  // 179: sextant.metadata.v1.Metadata.NoteBackup:output_type -> sextant.metadata.v1.NoteBackupReply
+	104, // 180: sextant.metadata.v1.Metadata.EnsurePG:output_type -> sextant.metadata.v1.PGsReply
+	104, // 181: sextant.metadata.v1.Metadata.ListPGs:output_type -> sextant.metadata.v1.PGsReply
+	104, // 182: sextant.metadata.v1.Metadata.ReplaceSegment:output_type -> sextant.metadata.v1.PGsReply
+	104, // 183: sextant.metadata.v1.Metadata.ReduceGroup:output_type -> sextant.metadata.v1.PGsReply
+	104, // 184: sextant.metadata.v1.Metadata.RestoreGroup:output_type -> sextant.metadata.v1.PGsReply
+	104, // 185: sextant.metadata.v1.Metadata.MarkHydrated:output_type -> sextant.metadata.v1.PGsReply
+	104, // 186: sextant.metadata.v1.Metadata.FinishChange:output_type -> sextant.metadata.v1.PGsReply
+	104, // 187: sextant.metadata.v1.Metadata.CancelChange:output_type -> sextant.metadata.v1.PGsReply
+	110, // 188: sextant.metadata.v1.Metadata.TrustGroup:output_type -> sextant.metadata.v1.TrustGroupReply
+	143, // 189: sextant.metadata.v1.Metadata.Status:output_type -> sextant.metadata.v1.StatusReply
+	137, // 190: sextant.metadata.v1.Metadata.MapVolumes:output_type -> sextant.metadata.v1.MapVolumesReply
+	133, // 191: sextant.metadata.v1.Metadata.ListEvents:output_type -> sextant.metadata.v1.ListEventsReply
+	114, // 192: sextant.metadata.v1.Metadata.ClusterInfo:output_type -> sextant.metadata.v1.ClusterInfoReply
+	116, // 193: sextant.metadata.v1.Metadata.Join:output_type -> sextant.metadata.v1.JoinReply
+	118, // 194: sextant.metadata.v1.Metadata.RemoveMember:output_type -> sextant.metadata.v1.RemoveMemberReply
+	120, // 195: sextant.metadata.v1.Metadata.Upgrade:output_type -> sextant.metadata.v1.UpgradeReply
+	122, // 196: sextant.metadata.v1.Metadata.GetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	122, // 197: sextant.metadata.v1.Metadata.SetSettings:output_type -> sextant.metadata.v1.SettingsReply
+	127, // 198: sextant.metadata.v1.Metadata.PauseChanges:output_type -> sextant.metadata.v1.PauseChangesReply
+	129, // 199: sextant.metadata.v1.Metadata.Rebalance:output_type -> sextant.metadata.v1.RebalanceReply
+	8,   // 200: sextant.metadata.v1.Gateways.ReportGateway:output_type -> sextant.metadata.v1.ReportGatewayReply
+	10,  // 201: sextant.metadata.v1.Gateways.RemoveGateway:output_type -> sextant.metadata.v1.RemoveGatewayReply
+	4,   // 202: sextant.metadata.v1.Relay.Relay:output_type -> sextant.metadata.v1.RelayFrame
+	147, // [147:203] is the sub-list for method output_type
+	91,  // [91:147] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_metadata_metadatapb_api_proto_init() }
@@ -11190,18 +11295,18 @@ func file_metadata_metadatapb_api_proto_init() {
 		return
 	}
 	file_metadata_metadatapb_api_proto_msgTypes[35].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[51].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[55].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[72].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[83].OneofWrappers = []any{}
-	file_metadata_metadatapb_api_proto_msgTypes[130].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[52].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[56].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[73].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[84].OneofWrappers = []any{}
+	file_metadata_metadatapb_api_proto_msgTypes[131].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_metadatapb_api_proto_rawDesc), len(file_metadata_metadatapb_api_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   143,
+			NumMessages:   144,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

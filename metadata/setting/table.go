@@ -17,6 +17,9 @@ var (
 
 	RepairRate  = add("repair-rate", Bytes, 2<<30, 16<<20, 2<<30, "copied in a second by each daemon")
 	BackupEvery = add("backup-every", Seconds, 5, 1, 60*minute, "how old gets what was written, before the backup has it")
+	// BackupVerify is off by default, because reading a store can cost more than keeping it.
+	BackupVerify = orOff(add("backup-verify", OrOff, 0, minute, 3650*day, "how often all data in the backup is read back"))
+
 	KeepSeconds = retention("s", add("keep-seconds", Seconds, 7*day, minute, 3650*day, "for which the backup has each second"))
 	KeepDays    = retention("d", add("keep-days", Seconds, 30*day, 0, 3650*day, "for which it has the end of each day"))
 	KeepWeeks   = retention("w", add("keep-weeks", Seconds, 90*day, 0, 3650*day, "for which it has the end of each week"))

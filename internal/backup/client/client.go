@@ -1,0 +1,107 @@
+// Package client calls the Backups service of the metadata leader.
+//
+// Every call may be repeated. Besides the error kinds of metadata.Client, the calls share these:
+//
+//	Version   the cluster is below record.Level; Cluster and Poll return Active false instead
+//	Stale     the generation or the record has changed since it was read: read it again
+//	Fenced    another session or compactor has taken over
+//	Behind    something must happen first, such as a fresh token or the adoption: try again after it
+//	Held      an operator or another holder is in the way: a conflict, a foreign writer, a deletion
+//	          under way, a gateway that has the volume, or a clone that needs the backup
+//	NotFound  there is no record, or the restore point may have been dropped
+package client
+
+import (
+	"context"
+	"errors"
+
+	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// Invoker makes one call at the metadata leader. *metadata.Client is one.
+type Invoker interface {
+	Invoke(ctx context.Context, method string, req, reply any) error
+}
+
+// Client has no state of its own, and is safe for concurrent use.
+type Client struct{ leader Invoker }
+
+// New returns a client that calls through leader.
+func New(leader Invoker) *Client { return &Client{leader: leader} }
+
+func (c *Client) get(ctx context.Context, req *pb.GetRequest) (*pb.GetReply, record.Cluster, error) {
+	reply := &pb.GetReply{}
+	if err := c.leader.Invoke(ctx, pb.Backups_Get_FullMethodName, req, reply); err != nil {
+		return nil, record.Cluster{}, err
+	}
+	return reply, record.ClusterFromPB(reply.GetCluster()), nil
+}
+
+func (c *Client) send(ctx context.Context, method string, g record.Generation, id block.VolumeID, op *pb.Op) (*pb.ChangeReply, error) {
+	op.Generation, op.Volume = uint64(g), metadata.IDToPB(id)
+	reply := &pb.ChangeReply{}
+	if err := c.leader.Invoke(ctx, method, op, reply); err != nil {
+		return nil, err
+	}
+	return reply, nil
+}
+
+// change commits an operation on one volume, and returns the record afterwards.
+func (c *Client) change(ctx context.Context, g record.Generation, id block.VolumeID, op *pb.Op) (record.Record, error) {
+	return recordOf(c.send(ctx, pb.Backups_Change_FullMethodName, g, id, op))
+}
+
+func recordOf(reply *pb.ChangeReply, err error) (record.Record, error) {
+	return record.FromPB(reply.GetRecord(), record.Generation(reply.GetCluster().GetGeneration())), err
+}
+
+// Cluster returns the state of the cluster's backup.
+func (c *Client) Cluster(ctx context.Context) (record.Cluster, error) {
+	_, cluster, err := c.get(ctx, &pb.GetRequest{})
+	if errors.Is(err, block.Version) {
+		return record.Cluster{}, nil
+	}
+	return cluster, err
+}
+
+// Record returns a volume's record, and the cluster's state at the same Raft index.
+func (c *Client) Record(ctx context.Context, id block.VolumeID) (record.Record, record.Cluster, error) {
+	reply, cluster, err := c.get(ctx, &pb.GetRequest{What: &pb.GetRequest_Volume{Volume: id[:]}})
+	if err != nil {
+		return record.Record{}, cluster, err
+	}
+	if len(reply.GetRecords()) == 0 {
+		return record.Record{}, cluster, block.Errorf(block.NotFound, "the cluster has no record of a backup of volume %s", id)
+	}
+	return record.FromPB(reply.GetRecords()[0], cluster.Generation), cluster, nil
+}
+
+// Records returns all records by volume id, those of purged volumes included. It reads them in pages.
+func (c *Client) Records(ctx context.Context) ([]record.Record, error) {
+	var all []record.Record
+	for after := (block.VolumeID{}); ; after = all[len(all)-1].Volume {
+		reply, cluster, err := c.get(ctx, &pb.GetRequest{What: &pb.GetRequest_After{After: after[:]}})
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range reply.GetRecords() {
+			all = append(all, record.FromPB(p, cluster.Generation))
+		}
+		if !reply.GetMore() || len(reply.GetRecords()) == 0 {
+			return all, nil
+		}
+	}
+}
+
+// Poll reports a gateway's heads and tasks, and fetches new tasks.
+func (c *Client) Poll(ctx context.Context, p record.Poll) (record.PollReply, error) {
+	reply := &pb.PollReply{}
+	err := c.leader.Invoke(ctx, pb.Backups_Poll_FullMethodName, p.PB(), reply)
+	if errors.Is(err, block.Version) {
+		return record.PollReply{}, nil
+	}
+	return record.PollReplyFromPB(reply), err
+}

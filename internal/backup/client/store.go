@@ -1,0 +1,107 @@
+package client
+
+import (
+	"context"
+	"slices"
+
+	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// foundPerCall bounds the ids in one Raft command.
+const foundPerCall = 4096
+
+func (c *Client) changeCluster(ctx context.Context, g record.Generation, op *pb.Op) (*pb.ChangeReply, record.Cluster, error) {
+	reply, err := c.send(ctx, pb.Backups_Change_FullMethodName, g, block.VolumeID{}, op)
+	return reply, record.ClusterFromPB(reply.GetCluster()), err
+}
+
+// DrawToken has the cluster judge the newest tokens in the store, and returns the token to write
+// (K30). Any gateway or command may do this when Cluster.Fresh is false. The token is zero if nothing
+// must be written; the cluster's Ownership then says why. During a conflict a cluster that has been
+// confirmed since it started still gets tokens, so that the other one notices it too.
+func (c *Client) DrawToken(ctx context.Context, g record.Generation, seen []record.Token) (record.Token, record.Cluster, error) {
+	reply, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Draw{Draw: &pb.Draw{Seen: record.Map(seen, record.Token.PB)}}})
+	return record.TokenFromPB(reply.GetToken()), cluster, err
+}
+
+// ConfirmToken reports the listing made after t was written. If the store is full, pass the zero
+// token with a new listing. Error kinds: Stale; Behind: seen lacks t.
+func (c *Client) ConfirmToken(ctx context.Context, g record.Generation, t record.Token, seen []record.Token) (record.Cluster, error) {
+	_, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Confirm{Confirm: &pb.Confirm{Token: t.PB(), Seen: record.Map(seen, record.Token.PB)}}})
+	return cluster, err
+}
+
+// LostStore reports that Cluster.Confirmed is gone from the store. It begins a new generation.
+func (c *Client) LostStore(ctx context.Context, g record.Generation) (record.Cluster, error) {
+	_, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_LostStore{LostStore: &pb.LostStore{}}})
+	return cluster, err
+}
+
+// Claim makes this cluster the owner of the store, and begins a new generation. Write a token next.
+// A gateway may claim only while the Ownership in seen is Claiming. If the reply is lost, the
+// repeated call fails with Stale.
+func (c *Client) Claim(ctx context.Context, seen record.Cluster, claim record.Claim) (record.Cluster, error) {
+	method := pb.Backups_Administer_FullMethodName
+	if seen.Ownership == record.Claiming {
+		method = pb.Backups_Change_FullMethodName
+	}
+	reply, err := c.send(ctx, method, seen.Generation, block.VolumeID{}, &pb.Op{Body: &pb.Op_Claim{Claim: &pb.Claim{
+		Seen: record.Map(claim.Seen, record.Token.PB), Revision: uint64(claim.Revision), Keep: claim.Keep.PB(),
+	}}})
+	return record.ClusterFromPB(reply.GetCluster()), err
+}
+
+// Found reports all of this cluster's volumes that have objects in the store. Each unknown one
+// gets the record of a purged volume, which owes a check.
+func (c *Client) Found(ctx context.Context, g record.Generation, volumes []block.VolumeID) error {
+	for more := true; more; {
+		n := min(len(volumes), foundPerCall)
+		more = n < len(volumes)
+		found := &pb.Found{Volumes: record.Map(volumes[:n], metadata.IDToPB[block.VolumeID]), More: more}
+		if _, _, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Found{Found: found}}); err != nil {
+			return err
+		}
+		volumes = volumes[n:]
+	}
+	return nil
+}
+
+// Publication returns what the store must learn (K34).
+func (c *Client) Publication(ctx context.Context) (record.Publication, error) {
+	reply, cluster, err := c.get(ctx, &pb.GetRequest{What: &pb.GetRequest_Publication{Publication: true}})
+	if err != nil {
+		return record.Publication{}, err
+	}
+	p := record.Publication{
+		Cluster: cluster, Index: metadata.LogIndex(reply.GetIndex()), More: reply.GetMore(), Entries: record.Map(reply.GetEntries(), record.EntryFromPB),
+		Settings: record.Map(reply.GetSettings(), func(s *pb.SettingText) metadata.SettingText {
+			return metadata.SettingText{Name: s.GetName(), Value: s.GetValue()}
+		}),
+	}
+	p.Changed = slices.Grow(p.Changed, len(reply.GetChanged()))
+	for _, x := range reply.GetChanged() {
+		r := record.FromPB(x.GetRecord(), cluster.Generation)
+		v := metadata.Volume{ID: r.Volume, Name: r.Name, Deleting: true}
+		if x.GetVolume() != nil {
+			if v, err = metadata.VolumeFromPB(x.GetVolume()); err != nil {
+				return record.Publication{}, err
+			}
+		}
+		p.Changed = append(p.Changed, record.Changed{Record: r, Volume: v})
+	}
+	return p, nil
+}
+
+// Published reports which records are in the store now. catalog is the Cluster.Revision of the
+// catalog that was written, or 0 if none was.
+func (c *Client) Published(ctx context.Context, g record.Generation, volumes []record.VolumeRevision, catalog record.Revision) error {
+	_, _, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Published{Published: &pb.Published{
+		Catalog: uint64(catalog), Volumes: record.Map(volumes, func(v record.VolumeRevision) *pb.VolumeRevision {
+			return &pb.VolumeRevision{Volume: metadata.IDToPB(v.Volume), Revision: uint64(v.Revision)}
+		}),
+	}}})
+	return err
+}

@@ -1,0 +1,305 @@
+package record
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+type (
+	// PackNumber counts the packs of one epoch, from 1.
+	PackNumber uint64
+	// Writer is a random, nonzero number that identifies a session or a compactor.
+	Writer uint64
+	// Digest identifies a pack's contents. 0 means unknown.
+	Digest uint64
+	// Revision orders the changes that the store must learn of (K34). All volumes share one counter.
+	Revision uint64
+	// DamageNumber counts a volume's damage reports, from 1.
+	DamageNumber uint64
+)
+
+// Pack names a log pack, as pack.Name does. The zero Pack is none.
+type Pack struct {
+	Epoch  block.VolumeEpoch
+	Number PackNumber
+	Writer Writer
+}
+
+// Compare orders packs by epoch and number.
+func (p Pack) Compare(q Pack) int {
+	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Number, q.Number))
+}
+
+// Session returns the session that wrote the pack.
+func (p Pack) Session() Session { return Session{Epoch: p.Epoch, Writer: p.Writer} }
+
+func (p Pack) String() string { return fmt.Sprintf("%d.%d", p.Epoch, p.Number) }
+
+// Point names one restore point of a volume (K32). LSN is 0 if an older program named it.
+type Point struct {
+	Number block.MomentNumber
+	Time   time.Time // as stored in the pack
+	LSN    block.LSN
+}
+
+// Matches reports whether p and q agree in every field that both have.
+func (p Point) Matches(q Point) bool {
+	return p.Number == q.Number && (p.Time.IsZero() || q.Time.IsZero() || p.Time.Equal(q.Time)) && (p.LSN == 0 || q.LSN == 0 || p.LSN == q.LSN)
+}
+
+// Head is the last pack known to be stored with all its predecessors (K31).
+type Head struct {
+	Pack   Pack
+	Digest Digest
+	// Point is the newest complete restore point up to Pack, or zero. In a report it may be left
+	// zero if it has not changed. While an older gateway has the volume, it can lie beyond Pack.
+	Point Point
+}
+
+// Session identifies a writer of log packs. Its epoch, which goes into the names of its packs and
+// manifests, is unique among the volume's sessions. It is normally the epoch of the opening.
+type Session struct {
+	Epoch  block.VolumeEpoch
+	Writer Writer
+}
+
+// Snapshot is a named pin.
+type Snapshot struct {
+	Name  string
+	Point Point
+	Lost  bool // the last check did not find the point in the store
+}
+
+// Origin is a restore point of another volume that a volume, or its backup, still needs.
+type Origin struct {
+	Cluster block.ClusterID
+	Volume  block.VolumeID
+	Point   Point
+}
+
+// Cloned is a restore point that is pinned by other volumes or by their backups.
+type Cloned struct {
+	Point  Point
+	Clones int
+}
+
+// Extent is a range of a volume's bytes.
+type Extent struct{ Offset, Length block.ByteCount }
+
+// Damage is a fault in a volume's backup (K38, K39).
+type Damage struct {
+	Number DamageNumber // assigned by the cluster
+	Object string       // the damaged object's key; empty for a reset that has another cause
+	Detail string       // for the operator
+	// Extents must be uploaded again. Without any, the history must be reset. The cluster merges
+	// neighbors if there are more than MaxExtents.
+	Extents  []Extent
+	Affected []string // snapshots and clones that cannot be read completely
+	// Repaired means that new restore points are complete again. Older ones stay damaged.
+	Repaired bool
+}
+
+// PastName is a name that a volume had until a time.
+type PastName struct {
+	Name  string
+	Until time.Time
+}
+
+// State says whether a record's volume still exists.
+type State uint8
+
+// The states. Their numbers are stored.
+const (
+	Live    State = 1
+	Trashed State = 2 // deleted, but it can be undeleted
+	Purged  State = 3 // permanently deleted, or known only from the store
+)
+
+// Deletion says why a backup is being deleted (K37).
+type Deletion uint8
+
+// The reasons. Their numbers are stored.
+const (
+	// NotDeleting is the zero Deletion.
+	NotDeleting Deletion = 0
+	// Automatic is begun by the leader, and waits a day. As an argument of BeginDelete it only
+	// confirms that a deletion which has begun may now remove objects.
+	Automatic Deletion = 1
+	// Expired is "backup gc": the conditions of Automatic, without the wait.
+	Expired Deletion = 2
+	// Requested is "backup delete". It removes snapshots too. Only clones block it.
+	Requested Deletion = 3
+)
+
+// Bounds of a record.
+const (
+	MaxPins      = 1000 // pinned points, and also snapshots
+	MaxPastNames = 32
+	MaxWriters   = 256
+	MaxDamage    = 32
+	MaxExtents   = 512
+	MaxAffected  = 8
+	MaxOrigins   = 64
+	MaxDetail    = 500 // bytes of a text
+)
+
+// Record is what the cluster knows about one volume's backup (K33). Its slices are never changed
+// in place.
+type Record struct {
+	// Generation is the cluster's, at the time that the record was read.
+	Generation Generation
+
+	Volume    block.VolumeID
+	Name      string
+	State     State
+	DeletedAt time.Time  // when it was trashed, and later when it was purged
+	PastNames []PastName // the oldest first
+	// Revision is that of the last change. The store has the volume's description up to Published.
+	Revision, Published Revision
+	ChangedAt           time.Time // of the oldest unpublished change
+
+	// Opened is the epoch of the last opening that could write.
+	Opened block.VolumeEpoch
+	// Legacy is the last epoch whose packs were written without a session. K9 alone judges those.
+	Legacy block.VolumeEpoch
+	// Epoch is the highest that was given to a session or compactor, or seen in the store. Only its
+	// holder may compact. The next opening gets a higher one.
+	Epoch block.VolumeEpoch
+	// Session is the last one that began, under the opening SessionOpening. Once Fenced, it may not
+	// report any more.
+	Session        Session
+	SessionOpening block.VolumeEpoch
+	Fenced         bool
+	Writers        []Session // all that have begun since the head's
+	Head           Head
+	// Highest is the highest restore point number known to have been used, in any store. A session
+	// that does not continue the head's history must number its points above it.
+	Highest block.MomentNumber
+	// Final means that Head.Point has every acknowledged write.
+	Final bool
+	// Unproven means that Final is unset only because the last writer was an older gateway.
+	Unproven bool
+	ClosedAt time.Time // when an upload became owed, if that is known
+	// Foreign is a pack of an unknown writer beyond the head. It stops this backup until a claim.
+	Foreign Pack
+	// Claimed is set from a claim until the history is this cluster's again. See Disowned.
+	Claimed bool
+
+	Snapshots []Snapshot
+	Cloned    []Cloned // by point number
+	Origins   []Origin // that this volume pins
+	// OriginElsewhere means that the volume's origin has the address of a former store.
+	OriginElsewhere bool
+	// Points up to Floor, or before FloorTime, may have been dropped unless they are pinned (K37).
+	Floor     block.MomentNumber
+	FloorTime time.Time
+	Compactor Writer    // that acquired Epoch, if it was not a session
+	CompactAt time.Time // the date at which compaction is next due; zero if never
+	Deletion  Deletion
+	DeleteAt  time.Time // the date from which objects may be removed
+
+	// Adopted is the generation of the last check.
+	Adopted Generation
+	// CheckedAt is the time of the last check, and VerifiedAt of the last that read all data.
+	CheckedAt, VerifiedAt time.Time
+	// Unreadable is why the last check could not read the history. That blocks expiry of this
+	// backup and of Sources.
+	Unreadable  string
+	Sources     []block.VolumeID
+	Damage      []Damage
+	DamageCount DamageNumber // of the last report
+}
+
+// OwesAdoption reports whether the record has yet to be compared with the present store. Until
+// then the store may have less than the head.
+func (r *Record) OwesAdoption() bool { return r.Adopted != r.Generation }
+
+// Verdict says how a pack in the store relates to a record.
+type Verdict uint8
+
+// The verdicts.
+const (
+	// Behind: the pack is before the head.
+	Behind Verdict = iota + 1
+	// Followable: it is the head, or it may become the head if it is chained to it without a hole.
+	Followable
+	// Superseded: a session of this cluster wrote it, but a later one began without it. Ignore it.
+	Superseded
+	// Disowned: another cluster wrote it before a claim. The history needs a reset.
+	Disowned
+	// Foreign: an unknown writer has passed the head. Report it, and store nothing.
+	Foreign
+)
+
+// Judge applies K31 to a log pack.
+func (r *Record) Judge(p Pack) Verdict {
+	head := r.Head.Pack
+	switch {
+	case p == head:
+		return Followable
+	case p.Epoch < head.Epoch, p.Session() == head.Session() && p.Number < head.Number:
+		return Behind
+	case p.Session() == r.Session:
+		return Followable
+	case p.Epoch <= r.Legacy:
+		if r.Session == (Session{}) || r.Session.Epoch < r.Legacy {
+			return Followable
+		}
+		return Superseded
+	case p.Session() == head.Session(), slices.Contains(r.Writers, p.Session()):
+		if r.Session.Epoch < r.Legacy {
+			return Followable // an older gateway may have followed it
+		}
+		return Superseded
+	case r.Claimed:
+		return Disowned
+	}
+	return Foreign
+}
+
+// Pinned returns the points that compaction must keep, in rising order, each once.
+func (r *Record) Pinned() []block.MomentNumber {
+	all := make([]block.MomentNumber, 0, len(r.Snapshots)+len(r.Cloned))
+	for _, s := range r.Snapshots {
+		all = append(all, s.Point.Number)
+	}
+	for _, c := range r.Cloned {
+		all = append(all, c.Point.Number)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// Snapshot returns the snapshot with a name.
+func (r *Record) Snapshot(name string) (Snapshot, bool) {
+	i := slices.IndexFunc(r.Snapshots, func(s Snapshot) bool { return s.Name == name })
+	if i < 0 {
+		return Snapshot{}, false
+	}
+	return r.Snapshots[i], true
+}
+
+// Repair is the work that undoes a record's damage (K39).
+type Repair struct {
+	UpTo    DamageNumber // to be reported as Report.Repaired; 0 if there is nothing to do
+	Reset   bool
+	Extents []Extent // to upload again, if Reset is not set
+}
+
+// Repair returns what is owed for the damage that has not been repaired.
+func (r *Record) Repair() (owed Repair) {
+	for _, d := range r.Damage {
+		if !d.Repaired {
+			owed.UpTo, owed.Reset = max(owed.UpTo, d.Number), owed.Reset || len(d.Extents) == 0
+			owed.Extents = append(owed.Extents, d.Extents...)
+		}
+	}
+	if owed.Reset {
+		owed.Extents = nil
+	}
+	return owed
+}

@@ -1,0 +1,153 @@
+package record
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// TaskKind says what a task is to do. The numbers are part of the API.
+type TaskKind uint8
+
+// The kinds of tasks, each with the call that pays the debt. The first four concern the cluster.
+const (
+	// TaskClaim claims the store after --accept-older: Claim.
+	TaskClaim TaskKind = 1
+	// TaskToken writes a token: DrawToken, ConfirmToken.
+	TaskToken TaskKind = 2
+	// TaskPublish writes records and the catalog: Publication, Published.
+	TaskPublish TaskKind = 3
+	// TaskSurvey lists the volumes in the store: Found.
+	TaskSurvey TaskKind = 4
+	// TaskCheck compares a history with its record: Checked, and MoveOrigin if OriginElsewhere is set.
+	TaskCheck TaskKind = 5
+	// TaskRepair goes to the gateway that has the volume, whose session owes Record.Repair.
+	TaskRepair TaskKind = 6
+	// TaskUpload opens a detached volume until its session has reported Final.
+	TaskUpload TaskKind = 7
+	// TaskCompact compacts a detached or deleted volume's backup: Acquire, RaiseFloor, Compacted.
+	TaskCompact TaskKind = 8
+	// TaskDelete removes a backup's objects: BeginDelete with Automatic, EndDelete.
+	TaskDelete TaskKind = 9
+)
+
+var taskNames = [...]string{"unknown", "claim", "token", "publish", "survey", "check", "repair", "upload", "compact", "delete"}
+
+func (k TaskKind) String() string {
+	if int(k) >= len(taskNames) {
+		return taskNames[0]
+	}
+	return taskNames[k]
+}
+
+// TaskLease is how long a task stays with a gateway that does not poll.
+const TaskLease = 30 * time.Second
+
+// Task is idempotent work that the records show to be owed (K33). Kind and Volume identify it.
+// Its lease only avoids duplicate work: safety never depends on it.
+type Task struct {
+	Kind    TaskKind
+	Volume  block.VolumeID // zero if it concerns the cluster
+	Name    string         // of the volume
+	Content bool           // a check is to read all data
+}
+
+// Outcome is how a task ended. One that is still owed afterwards is offered again after a delay.
+type Outcome struct {
+	Task  Task
+	Error string // for status; empty after success
+	// Unable means that this gateway cannot do it, for example because it lacks the volume's keys.
+	Unable bool
+}
+
+// Poll is what a gateway sends every few seconds.
+type Poll struct {
+	Gateway metadata.GatewayID
+	Keys    bool // it has key sources, and so may be able to open encrypted volumes
+	// Reports are the heads that changed since the last poll that was answered. The leader commits
+	// them within a minute. A new leader may lose them, so repeat a head once, two minutes later.
+	Reports []Report
+	// Closing are closed volumes whose sessions are still uploading. They are left alone.
+	Closing []block.VolumeID
+	Running []Task // renews their leases
+	Ended   []Outcome
+	Slots   map[TaskKind]int // how many more tasks it takes
+}
+
+// PollReply answers a Poll.
+type PollReply struct {
+	Cluster Cluster
+	Tasks   []Task
+	Fenced  []Fenced // sessions whose reports were refused
+}
+
+// Fenced is a session that must stop. Its gateway may begin another.
+type Fenced struct {
+	Volume  block.VolumeID
+	Session Session
+}
+
+// Begin asks for a session (K31).
+type Begin struct {
+	Opening block.VolumeEpoch // at which the gateway opened the volume
+	Writer  Writer            // drawn for this session
+	// Follows becomes the head. It must be Followable, unless Reset is set or the record owes
+	// adoption. It is zero if the store has no history.
+	Follows Head
+	// Above is the highest epoch among the volume's packs and manifests in the store.
+	Above block.VolumeEpoch
+	// Reset means that the session resets the history (K39), and so may follow an earlier pack.
+	Reset bool
+}
+
+// Report is a session's progress.
+type Report struct {
+	Generation Generation // of the Record that Begin returned
+	Volume     block.VolumeID
+	Session    Session
+	Head       Head
+	Highest    block.MomentNumber // the highest number in its packs, complete or not
+	// Repaired is the Repair.UpTo of a repair that Head.Point includes, or 0.
+	Repaired DamageNumber
+	// Final means that the volume is closed, and that Head.Point has every acknowledged write.
+	Final bool
+}
+
+// Check is what a check has found in the store (K38). If the record owes adoption, it is adopted.
+type Check struct {
+	// End is the last pack of the history that is neither Superseded, Disowned nor Foreign, or
+	// zero if the store has none.
+	End     Head
+	Epoch   block.VolumeEpoch  // the highest among all packs and manifests
+	Highest block.MomentNumber // the highest restore point number, if known
+	Name    string             // the volume's name in the store
+	// Snapshots are those in the store. Unknown ones are adopted.
+	Snapshots []Snapshot
+	Lost      []block.MomentNumber // pinned points that do not resolve
+	Origins   []Origin             // that the history needs
+	// Unreadable is why the history cannot be read. Sources are then the volumes in source/.
+	Unreadable string
+	Sources    []block.VolumeID
+	Content    bool     // all data was read
+	Gone       []string // objects in Record.Damage that the history no longer needs
+}
+
+// Compacted is the result of compacting a backup until nothing was left to do.
+type Compacted struct {
+	Epoch block.VolumeEpoch // of the session, or from Acquire
+	// Next is the date at which there will be more to do if nothing changes. Zero means never.
+	Next time.Time
+	// Oldest is the epoch of the oldest restore point's LSN, or 0. Data keys that only earlier
+	// points needed are dropped (E8).
+	Oldest block.VolumeEpoch
+	// OriginFree means that no restore point needs an origin any more.
+	OriginFree bool
+}
+
+// Claim takes over a store (K30).
+type Claim struct {
+	Seen     []Token   // the newest in the store
+	Revision Revision  // of the newest catalog
+	Keep     Retention // of that catalog; longer times are imported
+}
