@@ -162,6 +162,11 @@ var table = map[string]place{
 	"s3sync/packpb": {level: 1, third: []string{protobufPath}, why: "generated"},
 	"s3sync/pack": {level: 1, may: []string{"internal/block", "s3sync/objstore", "s3sync/packpb"}, third: []string{protobufPath, zstdPath}, noFiles: true, noClock: true, typed: true,
 		why: "the backup's format knows neither what stores it nor who writes it"},
+	"internal/backup/backuppb": {level: 1, may: []string{"metadata/metadatapb"}, third: []string{grpcPath, protobufPath}, why: "generated"},
+	"internal/backup/record": {level: 1, may: []string{"internal/backup/backuppb", "internal/block", "metadata"}, pure: true,
+		why: "the metadata service and its clients share these types"},
+	"internal/backup/client": {level: 1, may: []string{"internal/backup/backuppb", "internal/backup/record", "internal/block", "metadata", "s3sync/pack"}, noFiles: true, noClock: true, typed: true,
+		why: "gateways and commands reach the backup records in one way"},
 
 	// Level 2: what uses the level below it.
 	"metadata/state": {level: 2, may: []string{"internal/block", "internal/invariant", "internal/mutant", "metadata", "metadata/metadatapb", "metadata/setting"},
