@@ -1,8 +1,10 @@
-// Package s3 keeps objects in a bucket, by the AWS SDK: Amazon's own, or that of any server
-// which speaks S3.
+// Package s3 stores objects in a bucket of Amazon S3 or a compatible server, using the AWS SDK.
 //
-// Requests go to the address that was configured and nowhere else. The SDK asks the machine's
-// metadata service for keys only if the store's address says so.
+// Requests go only to the configured address. The SDK asks the instance metadata service for
+// credentials only if the store's address says so.
 //
-// It tries nothing again: objstore.Again does, so that each request is counted once, and by us.
+// The package does not retry failed requests. It classifies their errors (K41), and callers
+// retry with objstore.Again.
+//
+// Each request has one goroutine, which cancels it if it stops making progress.
 package s3

@@ -2,23 +2,23 @@ package s3
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/smithy-go"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
-func byteRange(offset, length block.ByteCount) string {
-	return fmt.Sprintf("bytes=%d-%d", offset, offset+length-1)
-}
-
-// codeOf is the server's word for an error, or empty.
+// codeOf returns the server's error code, or the empty string.
 func codeOf(err error) string {
 	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		return api.ErrorCode()
@@ -26,78 +26,117 @@ func codeOf(err error) string {
 	return ""
 }
 
-// elsewhere is the advice if it is not known which region is the right one.
-const elsewhere = "the bucket is in another region"
-
-// advice says what a person can do about an error that does not go by itself.
-var advice = map[string]string{
-	"NoSuchBucket":                 "there is no such bucket: make it, or correct the address",
-	"InvalidBucketName":            "no bucket can have this name",
-	"InvalidAccessKeyId":           "the server does not know this access key",
-	"SignatureDoesNotMatch":        "the secret key does not belong to the access key",
-	"ExpiredToken":                 "the key has expired",
-	"InvalidToken":                 "the key's session token is not valid",
-	"AccessDenied":                 "this key may not do that: a backup needs to list, read, write and delete objects",
-	"RequestTimeTooSkewed":         "this machine's clock differs from the server's by more than 15 minutes",
-	"PermanentRedirect":            elsewhere,
-	"AuthorizationHeaderMalformed": elsewhere,
-	"IllegalLocationConstraint":    elsewhere,
+// statusOf returns the HTTP status of an error response, or zero.
+func statusOf(err error) int {
+	if r, ok := errors.AsType[*awshttp.ResponseError](err); ok && r.Response != nil {
+		return r.HTTPStatusCode()
+	}
+	return 0
 }
 
-// regionHeader is where a server tells in which region a bucket is.
+// regionHeader is where a server reports a bucket's region.
 const regionHeader = "X-Amz-Bucket-Region"
 
-// failure says of which kind the error of a request is, and what can be done about it. signed is the key
-// that the request had.
+func regionOf(err error) string {
+	if r, ok := errors.AsType[*awshttp.ResponseError](err); ok && r.Response != nil {
+		return r.Response.Header.Get(regionHeader)
+	}
+	return ""
+}
+
+// wrongRegion marks the codes in advice whose text depends on the response.
+const wrongRegion = "the bucket is in another region"
+
+// advice explains the errors that only the operator can fix.
+var advice = map[string]string{
+	"NoSuchBucket":                       "there is no such bucket: create it, or correct the address",
+	"InvalidBucketName":                  "the bucket name is not valid",
+	"InvalidAccessKeyId":                 "the server does not know this access key",
+	"SignatureDoesNotMatch":              "the secret key does not belong to the access key",
+	"ExpiredToken":                       "the credentials have expired",
+	"InvalidToken":                       "the session token is not valid",
+	"AccessDenied":                       "access is denied: a backup needs to list, read, write and delete objects",
+	"RequestTimeTooSkewed":               "this machine's clock differs from the server's by more than 15 minutes",
+	"PermanentRedirect":                  wrongRegion,
+	"AuthorizationHeaderMalformed":       wrongRegion,
+	"IllegalLocationConstraint":          wrongRegion,
+	"IllegalLocationConstraintException": wrongRegion,
+}
+
+// failure classifies the error of a request that was signed with the given credentials, and adds
+// advice. It never returns NotFound: only Get and Delete can tell that an object is missing.
 func (s *Store) failure(ctx context.Context, signed aws.Credentials, err error, doing string) error {
 	if err == nil {
 		return nil
 	}
-	status, region := 0, ""
-	if r, ok := errors.AsType[*awshttp.ResponseError](err); ok {
-		status = r.HTTPStatusCode()
-		if r.Response != nil {
-			region = r.Response.Header.Get(regionHeader)
-		}
+	status, code, region := statusOf(err), codeOf(err), regionOf(err)
+	explain := func(kind block.Kind, why string) error {
+		return block.Wrap(kind, short(err), "%s: %s: %s", s, doing, why)
 	}
-	code := codeOf(err)
-	if refusesKey(status, code) && s.replaced(ctx, signed) {
-		return block.Wrap(block.Unavailable, short(err), "%s: %s: the key has been replaced, and the new one is used from now on", s, doing)
+	if rejectsCredentials(status, code) && s.renewed(ctx, signed, code) {
+		return explain(block.Unavailable, "the credentials were out of date; the next attempt uses new ones")
 	}
 	if why := advice[code]; why != "" {
-		if region != "" && region != s.client.Options().Region || why == elsewhere {
-			why = s.rightRegion(region)
+		if region != "" && region != s.client.Options().Region || why == wrongRegion {
+			why = s.regionAdvice(region)
 		}
-		return block.Wrap(block.Invalid, short(err), "%s: %s: %s", s, doing, why)
+		return explain(block.Invalid, why)
 	}
-	kind := block.Unavailable
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return explain(block.Unavailable, "the server's certificate is not trusted; for a private CA, set AWS_CA_BUNDLE to the file with its certificate")
+	}
 	switch {
+	case code == "InvalidObjectState":
+		return block.Wrap(block.Invalid, fmt.Errorf("%w (%s): restore it with the provider's tools, and remove the rule that archived it", objstore.ErrArchived, code), "%s: %s", s, doing)
 	case status == http.StatusMovedPermanently && region != "":
-		return block.Errorf(block.Invalid, "%s: %s: %s", s, doing, s.rightRegion(region))
-	case status == http.StatusPreconditionFailed:
-		kind = block.Exists
-	case code == "NoSuchKey" || status == http.StatusNotFound:
-		kind = block.NotFound
-	case status == http.StatusInsufficientStorage || code == "QuotaExceeded" || code == "XMinioStorageFull":
-		kind = block.NoSpace
-	case status == http.StatusConflict || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests:
-	case status >= 300 && status < 500:
-		kind = block.Invalid
+		return block.Errorf(block.Invalid, "%s: %s: %s", s, doing, s.regionAdvice(region))
+	case status == http.StatusNotFound && code != "NoSuchKey":
+		return explain(block.Unavailable, "the reply was a 404 that may come from a proxy; check the endpoint, and that the server is running")
 	}
-	return block.Wrap(kind, short(err), "%s: %s", s, doing)
+	return block.Wrap(kindOf(err, status, code), short(err), "%s: %s", s, doing)
 }
 
-// rightRegion says how to name the region of the bucket; it may be empty.
-func (s *Store) rightRegion(region string) string {
+func kindOf(err error, status int, code string) block.Kind {
+	switch code {
+	case "QuotaExceeded", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded":
+		return block.NoSpace
+	case "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch": // damaged in transit
+		return block.Unavailable
+	}
+	switch status {
+	case http.StatusPreconditionFailed:
+		return block.Exists
+	case http.StatusInsufficientStorage:
+		return block.NoSpace
+	case http.StatusNotFound, http.StatusConflict, http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusTemporaryRedirect:
+		return block.Unavailable
+	}
+	if status >= 300 && status < 500 && !retry.IsErrorRetryables(retry.DefaultRetryables).IsErrorRetryable(err).Bool() {
+		return block.Invalid
+	}
+	return block.Unavailable
+}
+
+// isTimeout reports whether either side gave up on a request for lack of progress.
+func isTimeout(err error) bool {
+	if n, ok := errors.AsType[net.Error](err); ok && n.Timeout() {
+		return true
+	}
+	status := statusOf(err)
+	return errors.Is(err, errStalled) || codeOf(err) == "RequestTimeout" || status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout
+}
+
+// regionAdvice says how to name the bucket's region, which may be unknown.
+func (s *Store) regionAdvice(region string) string {
 	if region == "" {
-		return fmt.Sprintf("the bucket is not in region %s, which the address or the settings of the AWS tools name: add region=… to the address", s.client.Options().Region)
+		return fmt.Sprintf("the bucket is not in region %s, which comes from the address or the AWS configuration: add region=… to the address", s.client.Options().Region)
 	}
 	at := s.at
 	at.Region = region
 	return fmt.Sprintf("the bucket is in region %s: the address is %s", region, at)
 }
 
-// short is what a server has said, without the SDK's account of how it came.
+// short strips the SDK's wrapping from an error.
 func short(err error) error {
 	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		return fmt.Errorf("%s (%s)", api.ErrorMessage(), api.ErrorCode())

@@ -3,11 +3,13 @@ package s3
 import (
 	"bytes"
 	"context"
-	"errors"
+	"crypto/md5"
+	"encoding/base64"
+	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
@@ -15,107 +17,124 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
 const (
-	// answerWithin and slowest bound a request: an answer within that time, and one second more
-	// for each so many bytes.
-	answerWithin = 20 * time.Second
-	slowest      = 128 * block.KiB
-	// defaultRegion is what servers other than Amazon's mostly call theirs.
+	// defaultRegion is the region that most servers other than Amazon's accept.
 	defaultRegion = "us-east-1"
-	// directoryBucket ends the names of buckets that list their objects in no order.
+	// directoryBucket ends the names of buckets whose listings are unordered.
 	directoryBucket = "--x-s3"
 )
 
-// Store is a bucket, or a part of one.
+// Store is a bucket, or a prefix in one. It limits its concurrent PUTs, so a process should open
+// each address once.
 type Store struct {
 	at     objstore.Address
 	client *s3.Client
-	keys   *aws.CredentialsCache
-	// unconditional: the server knows no If-None-Match.
+	cache  *aws.CredentialsCache
+	puts   *limiter
+	// unconditional is set once the server has rejected If-None-Match.
 	unconditional atomic.Bool
 }
 
-// New prepares a store. It sends nothing to it, and looks for keys where the AWS tools have
-// them. Error kind: Invalid: there is no key, or no region.
+// New returns the store at an address, with the AWS tools' configuration. It sends no request.
+// Error kind: Invalid, if the region or a source of credentials is missing.
 func New(ctx context.Context, at objstore.Address) (*Store, error) {
+	return open(ctx, at, clock.Real())
+}
+
+func open(ctx context.Context, at objstore.Address, c clock.Clock) (*Store, error) {
 	if strings.HasSuffix(at.Bucket, directoryBucket) {
-		return nil, block.Errorf(block.Invalid, "%s is a directory bucket: it lists its objects in no order, so a backup cannot be found in it; use a general purpose bucket", at.Bucket)
+		return nil, block.Errorf(block.Invalid, "%s is a directory bucket, which does not list keys in order; use a general purpose bucket", at.Bucket)
 	}
 	metadata := imds.ClientDisabled
 	if at.FromInstance {
 		metadata = imds.ClientEnabled
 	}
-	settings := func(ctx context.Context) (aws.Config, error) {
-		return config.LoadDefaultConfig(ctx, config.WithEC2IMDSClientEnableState(metadata),
-			config.WithRetryer(func() aws.Retryer { return aws.NopRetryer{} }))
-	}
-	cfg, err := settings(ctx)
+	source := &provider{instance: at.FromInstance, now: clock.Real().Now, load: func(ctx context.Context) (aws.Config, error) {
+		options := []func(*config.LoadOptions) error{
+			config.WithEC2IMDSClientEnableState(metadata),
+			config.WithRetryer(func() aws.Retryer { return aws.NopRetryer{} }),
+		}
+		if at.Region != "" { // STS needs a region, too
+			options = append(options, config.WithDefaultRegion(at.Region))
+		}
+		return config.LoadDefaultConfig(ctx, options...)
+	}}
+	cfg, err := source.load(ctx)
 	if err != nil {
-		return nil, block.Wrap(block.Invalid, err, "the settings of the AWS tools")
+		return nil, block.Wrap(block.Invalid, err, "reading the AWS configuration")
 	}
-	ownServer := at.Endpoint != "" || cfg.BaseEndpoint != nil
-	switch {
-	case at.Region != "":
-		cfg.Region = at.Region
-	case cfg.Region == "" && ownServer:
-		cfg.Region = defaultRegion
-	case cfg.Region == "":
-		return nil, block.Errorf(block.Invalid, "%s: which region is the bucket in? Add ?region=eu-central-1, or set AWS_REGION; for a server of your own add ?endpoint=https://SERVER:PORT", at)
-	}
-	found := aws.NewCredentialsCache(keys{settings})
-	cfg.Credentials = found
-	if _, err := found.Retrieve(ctx); err != nil {
-		return nil, block.Errorf(block.Invalid, "%s: there is no key for it: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them to ~/.aws/credentials", at)
-	}
-	client := s3.NewFromConfig(cfg, func(o *s3.Options) {
-		o.UsePathStyle, o.HTTPSignerV4 = !at.HostStyle, signer{}
+	s := &Store{at: at, cache: aws.NewCredentialsCache(source), puts: newLimiter()}
+	s.client = s3.NewFromConfig(cfg, func(o *s3.Options) {
 		if at.Endpoint != "" {
 			o.BaseEndpoint = aws.String(at.Endpoint)
 		}
-		if ownServer { // many know none of the newer checksums; ours are in each object
-			o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
-			o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+		if at.Region != "" {
+			o.Region = at.Region
+		} else if o.Region == "" && o.BaseEndpoint != nil {
+			o.Region = defaultRegion
 		}
+		o.Credentials, o.HTTPSignerV4, o.UsePathStyle = s.cache, signer{}, !at.HostStyle
+		o.HTTPClient = newWatchedClient(cfg.HTTPClient, c)
+		// Put sends Content-MD5. Many servers reject the SDK's newer checksums and the chunked
+		// encoding that comes with them.
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.DisableLogOutputChecksumValidationSkipped = true
 	})
-	return &Store{at: at, client: client, keys: found}, nil
+	if s.client.Options().Region == "" {
+		return nil, block.Errorf(block.Invalid, "%s: which region is the bucket in? Add ?region=eu-central-1, or set AWS_REGION; for a server of your own add ?endpoint=https://SERVER:PORT", at)
+	}
+	if !source.configured(cfg) {
+		return nil, block.Wrap(block.Invalid, errNoCredentials, "%s", at)
+	}
+	return s, nil
 }
 
-// String is the store's address.
+// String returns the store's address.
 func (s *Store) String() string { return s.at.String() }
 
 func (s *Store) key(k objstore.Key) *string { return aws.String(s.at.Prefix + string(k)) }
 
-// bounded gives a request of n bytes as much time as it may take.
-func bounded(ctx context.Context, n block.ByteCount) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, answerWithin+time.Duration(n/slowest)*time.Second)
-}
-
-// Put stores an object, if there is none of its name.
+// Put implements objstore.Store. It waits for its turn if too many PUTs are running.
 func (s *Store) Put(ctx context.Context, k objstore.Key, data []byte) error {
 	if err := k.Check(); err != nil {
 		return err
 	}
-	ctx, cancel := bounded(ctx, block.ByteCount(len(data)))
-	defer cancel()
-	in := &s3.PutObjectInput{Bucket: &s.at.Bucket, Key: s.key(k), Body: bytes.NewReader(data)}
+	doing := "storing " + string(k)
+	slot, err := s.puts.acquire(ctx, k, block.ByteCount(len(data)))
+	if err != nil {
+		return block.Wrap(block.Unavailable, err, "%s: %s", s, doing)
+	}
+	how := failed
+	defer func() { s.puts.release(slot, how) }()
+	signed, err := s.credentials(ctx, doing)
+	if err != nil {
+		return err
+	}
+	sum := md5.Sum(data)
+	in := &s3.PutObjectInput{Bucket: &s.at.Bucket, Key: s.key(k), Body: bytes.NewReader(data), ContentMD5: aws.String(base64.StdEncoding.EncodeToString(sum[:]))}
 	if !s.unconditional.Load() {
 		in.IfNoneMatch = aws.String("*")
 	}
-	signed := s.signature(ctx)
-	_, err := s.client.PutObject(ctx, in)
+	_, err = s.client.PutObject(ctx, in)
 	if in.IfNoneMatch != nil && codeOf(err) == "NotImplemented" {
 		s.unconditional.Store(true)
 		in.IfNoneMatch, in.Body = nil, bytes.NewReader(data)
 		_, err = s.client.PutObject(ctx, in)
 	}
-	return s.failure(ctx, signed, err, "storing "+string(k))
+	if err == nil {
+		how = succeeded
+	} else if ctx.Err() == nil && isTimeout(err) {
+		how = timedOut
+	}
+	return s.failure(ctx, signed, err, doing)
 }
 
-// Get reads a part of an object.
+// Get implements objstore.Store.
 func (s *Store) Get(ctx context.Context, k objstore.Key, offset, length block.ByteCount) ([]byte, error) {
 	if err := k.Check(); err != nil {
 		return nil, err
@@ -123,64 +142,90 @@ func (s *Store) Get(ctx context.Context, k objstore.Key, offset, length block.By
 	if length == 0 {
 		return nil, nil
 	}
-	ctx, cancel := bounded(ctx, length)
-	defer cancel()
-	signed := s.signature(ctx)
-	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.at.Bucket, Key: s.key(k), Range: aws.String(byteRange(offset, length))})
-	if codeOf(err) == "InvalidRange" {
-		return nil, s.tooShort(k, length, offset)
-	}
+	doing := "reading " + string(k)
+	signed, err := s.credentials(ctx, doing)
 	if err != nil {
-		return nil, s.failure(ctx, signed, err, "reading "+string(k))
+		return nil, err
+	}
+	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.at.Bucket, Key: s.key(k), Range: aws.String(fmt.Sprintf("bytes=%d-%d", offset, offset+length-1))})
+	switch {
+	case err == nil:
+	case codeOf(err) == "InvalidRange" || statusOf(err) == http.StatusRequestedRangeNotSatisfiable:
+		return nil, s.tooShort(k, offset, length)
+	case s.missing(ctx, k, err):
+		return nil, block.Wrap(block.NotFound, short(err), "%s: %s", s, doing)
+	default:
+		return nil, s.failure(ctx, signed, err, doing)
 	}
 	defer out.Body.Close()
+	if err := s.checkRange(ctx, k, offset, length, out); err != nil {
+		return nil, err
+	}
 	p := make([]byte, length)
-	n, err := io.ReadFull(out.Body, p)
-	switch {
-	case errors.Is(err, io.ErrUnexpectedEOF) && out.ContentLength != nil && *out.ContentLength == int64(n):
-		return nil, s.tooShort(k, length, offset)
-	case err != nil:
-		return nil, block.Wrap(block.Unavailable, err, "%s: reading %s", s, k)
+	if _, err := io.ReadFull(out.Body, p); err != nil {
+		return nil, block.Wrap(block.Unavailable, err, "%s: %s", s, doing)
 	}
 	return p, nil
 }
 
-func (s *Store) tooShort(k objstore.Key, length, offset block.ByteCount) error {
-	return block.Errorf(block.Corrupt, "%s: %s lacks some of the %d bytes from %d on", s, k, length, offset)
+// checkRange checks that the body of a response starts at offset, and that the object is long
+// enough. It reports Corrupt only on the store's word: a proxy's error page is short, too.
+func (s *Store) checkRange(ctx context.Context, k objstore.Key, offset, length block.ByteCount, out *s3.GetObjectOutput) error {
+	var first, last, size block.ByteCount
+	fields, _ := fmt.Sscanf(aws.ToString(out.ContentRange), "bytes %d-%d/%d", &first, &last, &size) // the size may be "*"
+	got := block.ByteCount(max(aws.ToInt64(out.ContentLength), 0))
+	if fields >= 2 && first == offset && last >= offset+length-1 || fields < 2 && got == length {
+		return nil
+	}
+	if fields < 3 {
+		listed, exists, err := s.stat(ctx, k)
+		if err != nil {
+			return err
+		}
+		if !exists {
+			return block.Errorf(block.Unavailable, "%s: reading %s: the server sent data for an object that it does not list", s, k)
+		}
+		size = listed
+	}
+	whole := fields < 2 && (got == size || out.ContentLength == nil)
+	switch {
+	case offset > size || length > size-offset:
+		return s.tooShort(k, offset, length)
+	case whole && offset == 0:
+		return nil
+	case whole:
+		return block.Errorf(block.Invalid, "%s: reading %s: the server or a proxy ignores the Range header, which a backup needs", s, k)
+	}
+	return block.Errorf(block.Unavailable, "%s: reading %s: the reply does not contain the %d bytes at offset %d", s, k, length, offset)
 }
 
-// List gives a page of names.
-func (s *Store) List(ctx context.Context, prefix string, after objstore.Key) ([]objstore.Object, bool, error) {
-	ctx, cancel := bounded(ctx, block.MiB)
-	defer cancel()
-	in := &s3.ListObjectsV2Input{Bucket: &s.at.Bucket, Prefix: aws.String(s.at.Prefix + prefix), MaxKeys: aws.Int32(objstore.MaxListed)}
-	if after != "" {
-		in.StartAfter = s.key(after)
-	}
-	signed := s.signature(ctx)
-	out, err := s.client.ListObjectsV2(ctx, in)
-	if err != nil {
-		return nil, false, s.failure(ctx, signed, err, "listing "+prefix)
-	}
-	found := make([]objstore.Object, 0, len(out.Contents))
-	for _, o := range out.Contents {
-		k := objstore.Key(strings.TrimPrefix(aws.ToString(o.Key), s.at.Prefix))
-		found = append(found, objstore.Object{Key: k, Size: block.ByteCount(max(aws.ToInt64(o.Size), 0))})
-	}
-	return found, aws.ToBool(out.IsTruncated), nil
+func (s *Store) tooShort(k objstore.Key, offset, length block.ByteCount) error {
+	return block.Errorf(block.Corrupt, "%s: %s is too short to read %d bytes at offset %d", s, k, length, offset)
 }
 
-// Delete removes an object.
+// missing reports whether the error of a request for k proves that the object does not exist
+// (K41). Proxies answer 404 while the store is down, so a 404 other than NoSuchKey must be
+// confirmed by a listing.
+func (s *Store) missing(ctx context.Context, k objstore.Key, err error) bool {
+	if code := codeOf(err); code == "NoSuchKey" || code == "NoSuchBucket" || statusOf(err) != http.StatusNotFound {
+		return code == "NoSuchKey"
+	}
+	_, exists, err := s.stat(ctx, k)
+	return err == nil && !exists
+}
+
+// Delete implements objstore.Store.
 func (s *Store) Delete(ctx context.Context, k objstore.Key) error {
 	if err := k.Check(); err != nil {
 		return err
 	}
-	ctx, cancel := bounded(ctx, 0)
-	defer cancel()
-	signed := s.signature(ctx)
-	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.at.Bucket, Key: s.key(k)})
-	if err = s.failure(ctx, signed, err, "deleting "+string(k)); errors.Is(err, block.NotFound) {
+	doing := "deleting " + string(k)
+	signed, err := s.credentials(ctx, doing)
+	if err != nil {
+		return err
+	}
+	if _, err = s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.at.Bucket, Key: s.key(k)}); s.missing(ctx, k, err) {
 		return nil
 	}
-	return err
+	return s.failure(ctx, signed, err, doing)
 }

@@ -26,7 +26,7 @@ func settings(t *testing.T, more map[string]string) {
 	all := map[string]string{
 		"AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": "", "AWS_SESSION_TOKEN": "", "AWS_PROFILE": "",
 		"AWS_CONFIG_FILE": none, "AWS_SHARED_CREDENTIALS_FILE": none, "AWS_REGION": "", "AWS_DEFAULT_REGION": "",
-		"AWS_ENDPOINT_URL": "", "AWS_ENDPOINT_URL_S3": "",
+		"AWS_ENDPOINT_URL": "", "AWS_ENDPOINT_URL_S3": "", "AWS_CA_BUNDLE": "", "AWS_EC2_METADATA_DISABLED": "true",
 		"AWS_CONTAINER_CREDENTIALS_FULL_URI": "", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI": "", "AWS_WEB_IDENTITY_TOKEN_FILE": "",
 	}
 	for name, value := range more {
@@ -101,6 +101,14 @@ func TestRefusals(t *testing.T) {
 		{503, "SlowDown", block.Unavailable, "SlowDown", ""},
 		{500, "InternalError", block.Unavailable, "InternalError", ""},
 		{507, "XMinioStorageFull", block.NoSpace, "storing a", ""},
+		{400, "XMinioAdminBucketQuotaExceeded", block.NoSpace, "storing a", ""},
+		{400, "RequestTimeout", block.Unavailable, "RequestTimeout", ""},
+		{400, "ThrottlingException", block.Unavailable, "ThrottlingException", ""},
+		{400, "BadDigest", block.Unavailable, "BadDigest", ""},
+		{400, "ExpiredToken", block.Invalid, "have expired", ""},
+		{400, "EntityTooLarge", block.Invalid, "EntityTooLarge", ""},
+		{404, "NoSuchKey", block.Unavailable, "storing a", ""},
+		{404, "NotFound", block.Unavailable, "proxy", ""},
 	} {
 		status, code, header = c.status, c.code, http.Header{}
 		if c.region != "" {
@@ -179,8 +187,8 @@ func TestSecretEndsWithALine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if k := s.signature(t.Context()); k.SecretAccessKey != "secret" {
-		t.Errorf("requests are signed with %q", k.SecretAccessKey)
+	if k, err := s.credentials(t.Context(), "test"); k.SecretAccessKey != "secret" {
+		t.Errorf("requests are signed with %q: %v", k.SecretAccessKey, err)
 	}
 }
 

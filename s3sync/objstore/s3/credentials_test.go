@@ -1,0 +1,82 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+)
+
+func TestK41CredentialsRenewEarly(t *testing.T) {
+	c := clock.NewFake(time.Time{})
+	var down error
+	p := &provider{now: c.Now, load: func(context.Context) (aws.Config, error) {
+		return aws.Config{Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: "id", CanExpire: true, Expires: c.Now().Add(time.Hour)}, down
+		})}, nil
+	}}
+	expect := func(when string, renewIn time.Duration) {
+		t.Helper()
+		if got, err := p.Retrieve(t.Context()); err != nil || got.Expires.Sub(c.Now()) != renewIn {
+			t.Errorf("%s: next renewal in %v, %v; want %v", when, got.Expires.Sub(c.Now()), err, renewIn)
+		}
+		c.Advance(renewIn)
+	}
+	expect("at first", 55*time.Minute)
+	down = errors.New("STS is down")
+	expect("renewal fails", renewRetry)
+	c.Advance(renewEarly)
+	if _, err := p.Retrieve(t.Context()); !errors.Is(err, down) {
+		t.Errorf("after the expiry: %v", err)
+	}
+	down = nil
+	expect("STS is back", 55*time.Minute)
+}
+
+// TestK41CredentialFailuresAreTransient uses a local server as the source of temporary credentials.
+func TestK41CredentialFailuresAreTransient(t *testing.T) {
+	var issued atomic.Int32
+	var up atomic.Bool
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/credentials" && !up.Load():
+			http.Error(w, "the vault is sealed", http.StatusServiceUnavailable)
+		case r.URL.Path == "/credentials":
+			fmt.Fprintf(w, `{"AccessKeyId": "id%d", "SecretAccessKey": "s", "Token": "t", "Expiration": %q}`, issued.Add(1), time.Now().Add(time.Hour).Format(time.RFC3339))
+		case strings.Contains(r.Header.Get("Authorization"), "=id1/"):
+			refuse(w, http.StatusBadRequest, "ExpiredToken")
+		case r.URL.Path == "/b/forbidden":
+			refuse(w, http.StatusForbidden, "AccessDenied")
+		}
+	}))
+	defer server.Close()
+	settings(t, map[string]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI": server.URL + "/credentials"})
+	s, err := New(t.Context(), objstore.Address{Bucket: "b", Endpoint: server.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Put(t.Context(), "a", nil); block.KindOf(err) != block.Unavailable || !strings.Contains(err.Error(), "the vault is sealed") {
+		t.Errorf("no credentials: %v", err)
+	}
+	up.Store(true)
+	if err := s.Put(t.Context(), "a", nil); block.KindOf(err) != block.Unavailable {
+		t.Errorf("expired credentials: %v", err)
+	}
+	if err := s.Put(t.Context(), "a", nil); err != nil {
+		t.Errorf("renewed credentials: %v", err)
+	}
+	if err := s.Put(t.Context(), "forbidden", nil); block.KindOf(err) != block.Invalid {
+		t.Errorf("missing permission: %v", err)
+	}
+}

@@ -1,0 +1,232 @@
+package s3
+
+import (
+	"crypto/md5"
+	"crypto/tls"
+	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+)
+
+// serve returns a store with the prefix p/ whose requests go to handler.
+func serve(t *testing.T, c clock.Clock, handler http.HandlerFunc) *Store {
+	t.Helper()
+	settings(t, aKey)
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	s, err := open(t.Context(), objstore.Address{Bucket: "b", Prefix: "p/", Endpoint: server.URL}, c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// listing formats a page. Names ending in a slash are common prefixes; the token "-" stands for
+// a truncated page without a token.
+func listing(token string, names ...string) string {
+	text := fmt.Sprintf("<ListBucketResult><IsTruncated>%t</IsTruncated>", token != "")
+	if token != "" && token != "-" {
+		text += "<NextContinuationToken>" + token + "</NextContinuationToken>"
+	}
+	for _, name := range names {
+		if strings.HasSuffix(name, "/") {
+			text += "<CommonPrefixes><Prefix>" + name + "</Prefix></CommonPrefixes>"
+		} else {
+			text += "<Contents><Key>" + name + "</Key><Size>10</Size></Contents>"
+		}
+	}
+	return text + "</ListBucketResult>"
+}
+
+func isList(r *http.Request) bool { return r.URL.Query().Has("list-type") }
+
+func refuse(w http.ResponseWriter, status int, code string) {
+	w.WriteHeader(status)
+	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>no</Message></Error>", code)
+}
+
+func TestK41ListFollowsTokens(t *testing.T) {
+	type pages map[string]string // by continuation token
+	for name, c := range map[string]struct {
+		pages pages
+		after objstore.Key
+		want  string
+		kind  block.Kind
+	}{
+		"empty pages":       {pages: pages{"": listing("1"), "1": listing("2", "p/a"), "2": listing("3"), "3": listing("", "p/b")}, want: "a b"},
+		"empty last page":   {pages: pages{"": listing("1", "p/a"), "1": listing("")}, want: "a"},
+		"foreign names":     {pages: pages{"": listing("1", "p/a b", "p/@x"), "1": listing("", "p/c")}, want: "c"},
+		"no token":          {pages: pages{"": listing("-", "p/a")}, kind: block.Unavailable},
+		"token cycle":       {pages: pages{"": listing("1"), "1": listing("2"), "2": listing("1")}, kind: block.Unavailable},
+		"unordered":         {pages: pages{"": listing("", "p/b", "p/a")}, kind: block.Invalid},
+		"unordered pages":   {pages: pages{"": listing("1", "p/b"), "1": listing("", "p/a")}, kind: block.Invalid},
+		"StartAfter unused": {pages: pages{"": listing("", "p/a", "p/c")}, after: "b", kind: block.Invalid},
+		"prefix unused":     {pages: pages{"": listing("", "other")}, kind: block.Invalid},
+		"empty body":        {pages: pages{"": ""}, kind: block.Unavailable},
+		"a proxy's page":    {pages: pages{"": "<html><body>Down for maintenance</body></html>"}, kind: block.Unavailable},
+	} {
+		s := serve(t, clock.Real(), func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprint(w, c.pages[r.URL.Query().Get("continuation-token")])
+		})
+		found, more, err := s.List(t.Context(), "", c.after)
+		var keys []string
+		for _, o := range found {
+			keys = append(keys, string(o.Key))
+		}
+		if got := strings.Join(keys, " "); got != c.want || more || block.KindOf(err) != c.kind {
+			t.Errorf("%s: got %q, more %v, %v; want %q, kind %v", name, got, more, err, c.want, c.kind)
+		}
+	}
+}
+
+func TestK41ListAsksForNoMoreThanNeeded(t *testing.T) {
+	s := serve(t, clock.Real(), func(w http.ResponseWriter, r *http.Request) {
+		switch q := r.URL.Query(); {
+		case q.Get("max-keys") == "2":
+			fmt.Fprint(w, listing("1", "p/a", "p/b"))
+		case q.Get("delimiter") != "/":
+			t.Errorf("unexpected request %s", r.URL)
+		case q.Has("continuation-token"):
+			fmt.Fprint(w, listing("", "p/a/", "p/a-b/", "p/c/"))
+		default:
+			fmt.Fprint(w, listing("1", "p/@eaDir/", "p/a/", "p/file"))
+		}
+	})
+	if found, err := objstore.First(t.Context(), s, "", "", 2); err != nil || len(found) != 2 {
+		t.Errorf("First: %v, %v", found, err)
+	}
+	if dirs, err := objstore.Dirs(t.Context(), s, ""); err != nil || !slices.Equal(dirs, []string{"a-b", "a", "c"}) {
+		t.Errorf("Dirs: %q, %v", dirs, err)
+	}
+}
+
+func TestK41MissingNeedsTheStoresWord(t *testing.T) {
+	const ok = block.Unknown
+	for name, c := range map[string]struct {
+		code, list  string // an empty code is a bare 404, and so is an empty list
+		get, delete block.Kind
+	}{
+		"NoSuchKey":              {"NoSuchKey", "", block.NotFound, ok},
+		"NoSuchBucket":           {"NoSuchBucket", listing(""), block.Invalid, block.Invalid},
+		"proxy without a route":  {"", "", block.Unavailable, block.Unavailable},
+		"bare 404, not listed":   {"", listing(""), block.NotFound, ok},
+		"bare 404, a longer key": {"", listing("", "p/ab"), block.NotFound, ok},
+		"bare 404, but listed":   {"", listing("", "p/a"), block.Unavailable, block.Unavailable},
+	} {
+		s := serve(t, clock.Real(), func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case isList(r) && c.list != "":
+				fmt.Fprint(w, c.list)
+			case isList(r) || c.code == "":
+				http.NotFound(w, r)
+			default:
+				refuse(w, http.StatusNotFound, c.code)
+			}
+		})
+		if _, err := s.Get(t.Context(), "a", 0, 1); block.KindOf(err) != c.get || errors.Is(err, block.NotFound) != (c.get == block.NotFound) {
+			t.Errorf("%s: Get: %v; want kind %v", name, err, c.get)
+		}
+		if err := s.Delete(t.Context(), "a"); block.KindOf(err) != c.delete {
+			t.Errorf("%s: Delete: %v; want kind %v", name, err, c.delete)
+		}
+	}
+}
+
+func TestK41ArchivedIsNotLost(t *testing.T) {
+	s := serve(t, clock.Real(), func(w http.ResponseWriter, _ *http.Request) { refuse(w, http.StatusForbidden, "InvalidObjectState") })
+	if _, err := s.Get(t.Context(), "a", 0, 1); !errors.Is(err, objstore.ErrArchived) || block.KindOf(err) != block.Invalid {
+		t.Error(err)
+	}
+}
+
+func TestK41GetChecksTheRange(t *testing.T) {
+	const object = "0123456789"
+	for name, c := range map[string]struct {
+		offset, length     block.ByteCount
+		contentRange, body string
+		kind               block.Kind
+	}{
+		"as requested":          {2, 3, "bytes 2-4/10", "234", block.Unknown},
+		"size unknown":          {2, 3, "bytes 2-4/*", "234", block.Unknown},
+		"whole, from the start": {0, 3, "", object, block.Unknown},
+		"Range ignored":         {2, 3, "", object, block.Invalid},
+		"another range":         {2, 3, "bytes 0-2/10", "012", block.Unavailable},
+		"part of the range":     {2, 3, "bytes 2-3/10", "23", block.Unavailable},
+		"body cut off":          {2, 3, "bytes 2-4/10", "23", block.Unavailable},
+		"a proxy's page":        {0, 8, "", "down", block.Unavailable},
+		"short object":          {8, 3, "bytes 8-9/10", "89", block.Corrupt},
+		"short object, whole":   {0, 11, "", object, block.Corrupt},
+	} {
+		s := serve(t, clock.Real(), func(w http.ResponseWriter, r *http.Request) {
+			if isList(r) {
+				fmt.Fprint(w, listing("", "p/a"))
+				return
+			}
+			if c.contentRange != "" {
+				w.Header().Set("Content-Range", c.contentRange)
+				w.WriteHeader(http.StatusPartialContent)
+			}
+			fmt.Fprint(w, c.body)
+		})
+		got, err := s.Get(t.Context(), "a", c.offset, c.length)
+		if block.KindOf(err) != c.kind || err == nil && string(got) != object[c.offset:][:c.length] {
+			t.Errorf("%s: %q, %v; want kind %v", name, got, err, c.kind)
+		}
+	}
+}
+
+// TestK41RequestsSuitAllServers names a TLS server by AWS_ENDPOINT_URL_S3, where the SDK would
+// otherwise use a chunked encoding with a trailing checksum.
+func TestK41RequestsSuitAllServers(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if sum := md5.Sum(body); string(body) != "data" || r.Header.Get("Content-MD5") != base64.StdEncoding.EncodeToString(sum[:]) {
+			t.Errorf("body %q, Content-MD5 %q", body, r.Header.Get("Content-MD5"))
+		}
+		if auth := r.Header.Get("Authorization"); strings.Contains(auth, "accept-encoding") || r.Header.Get("Accept-Encoding") != "identity" {
+			t.Errorf("Accept-Encoding must be sent but not signed: %v", r.Header)
+		}
+		if r.ProtoMajor != 1 {
+			t.Errorf("protocol %s", r.Proto)
+		}
+	}))
+	server.EnableHTTP2, server.Config.ErrorLog = true, log.New(io.Discard, "", 0)
+	server.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
+	server.StartTLS()
+	defer server.Close()
+	put := func(bundle string) error {
+		env := map[string]string{"AWS_ENDPOINT_URL_S3": server.URL, "AWS_CA_BUNDLE": bundle}
+		maps.Copy(env, aKey)
+		settings(t, env)
+		s, err := New(t.Context(), objstore.Address{Bucket: "bucket", HostStyle: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s.Put(t.Context(), "a", []byte("data"))
+	}
+	if err := put(""); err == nil || !strings.Contains(err.Error(), "AWS_CA_BUNDLE") {
+		t.Errorf("without the CA: %v", err)
+	}
+	bundle := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := put(bundle); err != nil {
+		t.Error(err)
+	}
+}
