@@ -1,8 +1,10 @@
 package objstore
 
 import (
+	"maps"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -27,55 +29,70 @@ type Address struct {
 	FromInstance bool
 }
 
-const addressForms = "give a folder such as /srv/backup, or s3://BUCKET/PREFIX?endpoint=https://SERVER:PORT"
+const addressForms = "give a directory such as /srv/backup, or s3://BUCKET/PREFIX?endpoint=https://SERVER:PORT"
 
-// ParseAddress reads an address: a folder's path, or s3://BUCKET/PREFIX with options behind a
-// question mark: endpoint, region, style (path or host), credentials (instance). Error kind:
-// Invalid.
+// ParseAddress parses a directory's path, or s3://BUCKET/PREFIX with options after a question
+// mark: endpoint, region, style (path or host) and credentials (instance). It accepts everything
+// that Address.String returns for a usable store. Error kind: Invalid.
 func ParseAddress(s string) (Address, error) {
 	text := strings.TrimSpace(s)
 	scheme, rest, hasScheme := strings.Cut(text, "://")
-	switch {
+	switch lower := strings.ToLower(text); {
 	case text == "":
 		return Address{}, block.Errorf(block.Invalid, "the store's address is empty: %s", addressForms)
-	case !hasScheme:
-		return folder(text)
-	case strings.EqualFold(scheme, "file"):
+	case hasScheme && strings.EqualFold(scheme, "s3"):
+		return bucket(rest)
+	case hasScheme && strings.EqualFold(scheme, "file"):
 		return folder(rest)
-	case !strings.EqualFold(scheme, "s3"):
-		return Address{}, block.Errorf(block.Invalid, "%q is no address of a store: %s", s, addressForms)
+	case hasScheme:
+		return Address{}, block.Errorf(block.Invalid, "%q is no address of a store: %s", redact(text), addressForms)
+	case strings.HasPrefix(lower, "s3:"), strings.HasPrefix(lower, "s3//"):
+		return Address{}, block.Errorf(block.Invalid, "%q is not a valid store address: write s3://BUCKET/PREFIX, with a colon and two slashes", redact(text))
 	}
+	return folder(text)
+}
+
+// bucket parses what follows "s3://".
+func bucket(rest string) (Address, error) {
+	text := redact("s3://" + rest)
 	u, err := url.Parse("s3://" + rest)
 	if err != nil {
-		return Address{}, block.Errorf(block.Invalid, "%q is no address of a store: %s", redact(s), addressForms)
+		return Address{}, block.Errorf(block.Invalid, "%q is no address of a store: %s", text, addressForms)
 	}
 	if u.User != nil {
-		return Address{}, block.Errorf(block.Invalid, "keys do not belong into a store's address: others can read it. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them to ~/.aws/credentials")
+		return Address{}, block.Errorf(block.Invalid, "a store's address must not contain credentials, because others can read it. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them to ~/.aws/credentials")
 	}
 	a := Address{Bucket: u.Host, Prefix: strings.Trim(u.Path, "/")}
-	if a.Bucket == "" || u.Port() != "" || u.Fragment != "" {
-		return Address{}, block.Errorf(block.Invalid, "%q names no bucket: %s", s, addressForms)
+	if a.Bucket == "" || strings.ContainsFunc(a.Bucket, foreign) || u.Fragment != "" {
+		return Address{}, block.Errorf(block.Invalid, "%q names no bucket: %s", text, addressForms)
 	}
 	if a.Prefix != "" {
 		if err := Key(a.Prefix).Check(); err != nil {
-			return Address{}, err
+			return Address{}, block.Wrap(block.Invalid, err, "the prefix is not valid")
 		}
 		a.Prefix += "/"
 	}
-	return a, a.options(u.Query())
+	options, err := url.ParseQuery(u.RawQuery)
+	if err != nil {
+		return Address{}, block.Wrap(block.Invalid, err, "write the store's options as ?NAME=VALUE&NAME=VALUE")
+	}
+	if err := a.options(options); err != nil {
+		return Address{}, err
+	}
+	return a, nil
 }
 
-// spare ends the address of a folder that takes only what its disk has to spare.
+// spare ends the address of a directory that may use only part of its disk's free space.
 const spare = "?spare"
 
 func folder(path string) (Address, error) {
 	path, spared := strings.CutSuffix(path, spare)
 	abs, err := filepath.Abs(path)
 	if err != nil || path == "" {
-		return Address{}, block.Errorf(block.Invalid, "%q is no folder: %s", path, addressForms)
+		return Address{}, block.Errorf(block.Invalid, "%q is not a directory: %s", path, addressForms)
 	}
 	if strings.HasPrefix(path, "~") {
-		return Address{}, block.Errorf(block.Invalid, "%q is not understood: the shell puts the home folder in the place of ~ only at the beginning of a word; write $HOME", path)
+		return Address{}, block.Errorf(block.Invalid, "the shell did not expand the ~ in %q: write $HOME, or the full path", path)
 	}
 	return Address{Folder: abs, Spare: spared}, nil
 }
@@ -83,23 +100,28 @@ func folder(path string) (Address, error) {
 // redact hides what may be a password in an address that is not understood.
 func redact(s string) string {
 	if at := strings.LastIndex(s, "@"); at >= 0 {
-		return "s3://…" + s[at:]
+		return "…" + s[at:]
 	}
 	return s
 }
 
 func (a *Address) options(given url.Values) error {
 	a.HostStyle = given.Get("endpoint") == ""
-	for name, values := range given {
-		value := values[len(values)-1]
-		switch name {
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		if len(given[name]) > 1 {
+			return block.Errorf(block.Invalid, "the store's address has the option %q more than once", name)
+		}
+		switch value := given.Get(name); name {
 		case "endpoint":
 			e, err := url.Parse(value)
-			if err != nil || e.Scheme != "http" && e.Scheme != "https" || e.Host == "" || e.User != nil || strings.Trim(e.Path, "/") != "" || e.RawQuery != "" {
-				return block.Errorf(block.Invalid, "endpoint %q is not understood: give one such as https://s3.example.com:9000, without the bucket", value)
+			if err != nil || e.Scheme != "http" && e.Scheme != "https" || e.Hostname() == "" || e.User != nil || strings.Trim(e.Path, "/") != "" || e.RawQuery != "" || e.Fragment != "" {
+				return block.Errorf(block.Invalid, "endpoint %q is not valid: give one such as https://s3.example.com:9000, without the bucket, and separate options with &", redact(value))
 			}
 			a.Endpoint = e.Scheme + "://" + e.Host
 		case "region":
+			if strings.ContainsFunc(value, foreign) {
+				return block.Errorf(block.Invalid, "region %q is not valid: give one such as eu-central-1, and separate options with &", redact(value))
+			}
 			a.Region = value
 		case "style":
 			if value != "path" && value != "host" {
@@ -108,11 +130,11 @@ func (a *Address) options(given url.Values) error {
 			a.HostStyle = value == "host"
 		case "credentials":
 			if value != "instance" {
-				return block.Errorf(block.Invalid, "credentials=%s is not understood: only instance is, for keys from the machine that this runs on", value)
+				return block.Errorf(block.Invalid, "the option credentials takes only instance, for the role of the machine that Sextant runs on")
 			}
 			a.FromInstance = true
 		default:
-			return block.Errorf(block.Invalid, "a store's address has no option %q: there are endpoint, region, style and credentials", name)
+			return block.Errorf(block.Invalid, "a store's address has no option %q: the options are endpoint, region, style and credentials", name)
 		}
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore/internal/dircache"
 )
 
 // Lister is an optional interface for stores that can list less than a full page of objects.
@@ -21,6 +22,7 @@ type Lister interface {
 // after. It requests each page when the loop reaches it. An error is the last element.
 func All(ctx context.Context, s Store, prefix string, after Key) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
+		ctx := dircache.With(ctx)
 		for at, more := after, true; more; {
 			var page []Object
 			var err error
@@ -39,6 +41,7 @@ func All(ctx context.Context, s Store, prefix string, after Key) iter.Seq2[Objec
 
 // First returns the first n objects that All would yield, or fewer if there are no more.
 func First(ctx context.Context, s Store, prefix string, after Key, n int) ([]Object, error) {
+	ctx = dircache.With(ctx)
 	var found []Object
 	for more := true; more && len(found) < n; {
 		var page []Object

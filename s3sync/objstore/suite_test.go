@@ -69,6 +69,7 @@ func TestStores(t *testing.T) {
 			t.Run("PutGetDelete", func(t *testing.T) { putGetDelete(t, s) })
 			t.Run("OnePutWins", func(t *testing.T) { onePutWins(t, s) })
 			t.Run("List", func(t *testing.T) { list(t, s) })
+			t.Run("Helpers", func(t *testing.T) { helpers(t, s) })
 		})
 	}
 }

@@ -3,12 +3,12 @@ package dir
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -46,7 +46,7 @@ func (s *Store) path(k objstore.Key) string {
 	return filepath.Join(s.folder, filepath.FromSlash(string(k)))
 }
 
-// Put writes the file under another name, makes it durable and then gives it its name.
+// Put writes a temporary file, syncs it, and then links it under the object's name.
 func (s *Store) Put(_ context.Context, k objstore.Key, data []byte) error {
 	if err := k.Check(); err != nil {
 		return err
@@ -59,47 +59,39 @@ func (s *Store) Put(_ context.Context, k objstore.Key, data []byte) error {
 	if _, done := s.swept.LoadOrStore(folder, true); !done {
 		sweep(folder)
 	}
-	f, err := os.CreateTemp(folder, unfinished+"*")
+	d, err := openDirectory(folder)
 	if err != nil {
 		return s.failure(k, err, "writing to %s", folder)
 	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
+	defer d.close()
+	err = d.writeFile(filepath.Base(file), data)
+	if err == nil || errors.Is(err, fs.ErrExist) { // an earlier Put may have failed before its sync
+		if err := s.syncDir(folder); err != nil {
+			return s.failure(k, err, "syncing %s", folder)
+		}
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return s.failure(k, err, "writing %s", file)
-	}
-	if err := name(f.Name(), file); err != nil {
-		return s.failure(k, err, "%s", file)
-	}
-	if err := s.disk.SyncDir(folder); err != nil {
-		return s.failure(k, err, "making %s durable", file)
-	}
-	return nil
+	return s.failure(k, err, "writing %s", file)
 }
 
-// name gives a file the name of an object, unless there is one. Some file systems have no
-// hard links, by which that is one step.
-func name(written, file string) error {
-	err := os.Link(written, file)
-	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
-		if _, err := os.Lstat(file); err == nil {
-			return fs.ErrExist
-		}
-		return os.Rename(written, file)
+// syncDir makes a directory's entries durable. Some SMB and FUSE mounts cannot sync a directory;
+// there the server decides when an entry is durable.
+func (s *Store) syncDir(dir string) error {
+	err := s.disk.SyncDir(dir)
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		return nil
 	}
 	return err
 }
 
-// sweep removes what somebody began to write and never finished. What cannot be removed does
-// no harm.
+// sweep removes temporary files that a crashed writer left behind. Failures do no harm.
 func sweep(folder string) {
-	left, _ := filepath.Glob(filepath.Join(folder, unfinished+"*")) // the pattern is right
-	for _, file := range left {
-		if st, err := os.Stat(file); err == nil && time.Since(st.ModTime()) > forgottenAfter {
-			_ = os.Remove(file)
+	entries, _ := os.ReadDir(folder)
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), unfinished) {
+			continue
+		}
+		if st, err := e.Info(); err == nil && time.Since(st.ModTime()) > forgottenAfter {
+			_ = os.Remove(filepath.Join(folder, e.Name()))
 		}
 	}
 }
@@ -132,89 +124,6 @@ func (s *Store) Get(_ context.Context, k objstore.Key, offset, length block.Byte
 	return p, nil
 }
 
-// List walks the folders in the order of the objects' whole names.
-func (s *Store) List(ctx context.Context, prefix string, after objstore.Key) ([]objstore.Object, bool, error) {
-	l := listing{ctx: ctx, s: s, prefix: prefix, after: string(after)}
-	err := s.gone(top(objstore.Key(prefix)))
-	if err == nil {
-		err = l.walk("")
-	}
-	if gone := s.gone(top(objstore.Key(prefix))); gone != nil {
-		return nil, false, gone // what was found may lack something
-	}
-	if errors.Is(err, errFull) {
-		return l.found, true, nil
-	}
-	return l.found, false, err
-}
-
-type listing struct {
-	ctx           context.Context //nolint:containedctx // it lasts as long as the call
-	s             *Store
-	prefix, after string
-	found         []objstore.Object
-}
-
-var errFull = errors.New("there are more")
-
-// walk visits a folder, given with a slash at its end. Whole names decide the order: "a-b"
-// comes before "a/b", though the folder "a" comes before the file "a-b".
-func (l *listing) walk(folder string) error {
-	if err := l.ctx.Err(); err != nil {
-		return block.Wrap(block.Unavailable, err, "listing %s", l.s.folder)
-	}
-	entries, err := os.ReadDir(filepath.Join(l.s.folder, filepath.FromSlash(folder)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // nothing was stored yet, or it is being deleted
-	}
-	if err != nil {
-		return failure(err, "listing %s", l.s.folder)
-	}
-	names := make([]string, 0, len(entries))
-	for _, e := range entries {
-		switch {
-		case strings.HasPrefix(e.Name(), "."):
-		case e.IsDir():
-			names = append(names, folder+e.Name()+"/")
-		default:
-			names = append(names, folder+e.Name())
-		}
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		if err := l.visit(name); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (l *listing) visit(name string) error {
-	if strings.HasSuffix(name, "/") {
-		common := min(len(name), len(l.prefix))
-		past := name <= l.after && !strings.HasPrefix(l.after, name)
-		if name[:common] != l.prefix[:common] || past {
-			return nil
-		}
-		return l.walk(name)
-	}
-	if !strings.HasPrefix(name, l.prefix) || name <= l.after {
-		return nil
-	}
-	if len(l.found) == objstore.MaxListed {
-		return errFull
-	}
-	st, err := os.Stat(l.s.path(objstore.Key(name)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return failure(err, "listing %s", l.s.folder)
-	}
-	l.found = append(l.found, objstore.Object{Key: objstore.Key(name), Size: block.ByteCount(max(st.Size(), 0))})
-	return nil
-}
-
 // Delete removes a file, and leaves its folder.
 func (s *Store) Delete(_ context.Context, k objstore.Key) error {
 	if err := k.Check(); err != nil {
@@ -227,7 +136,7 @@ func (s *Store) Delete(_ context.Context, k objstore.Key) error {
 	if err != nil {
 		return failure(err, "deleting %s", s.path(k))
 	}
-	return failure(s.disk.SyncDir(filepath.Dir(s.path(k))), "deleting %s", s.path(k))
+	return failure(s.syncDir(filepath.Dir(s.path(k))), "deleting %s", s.path(k))
 }
 
 // failure says of which kind an error of the file system is.
@@ -244,6 +153,9 @@ func failure(err error, format string, args ...any) error {
 		if errors.Is(err, cause) {
 			kind = k
 		}
+	}
+	if errors.Is(err, unix.EACCES) {
+		err = fmt.Errorf("%w (the user who runs the gateways must own the store and everything in it)", err)
 	}
 	return block.Wrap(kind, err, format, args...)
 }

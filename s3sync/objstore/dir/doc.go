@@ -1,9 +1,8 @@
-// Package dir keeps objects as files in a folder: of this machine, or of a server that is
-// mounted here. An object's name is its path.
+// Package dir stores objects as files in a local or mounted directory. An object's key is its path.
 //
-// It serves one machine's trial as well as a cluster's backup on a shared file system, so it
-// takes nothing for granted but rename and fsync. Files whose names begin with a dot are its
-// own: objects that are being written.
+// It must work on NFS, SMB and FUSE mounts, so it requires only rename and fsync of files. Names
+// that begin with a dot are temporary files. What root creates belongs to the owner of the
+// directory that contains it.
 //
-// Invariant: an object is there whole, or not at all, also after a power cut.
+// Invariant: an object is complete or absent, also after a power failure.
 package dir

@@ -14,9 +14,6 @@ import (
 // A folder that was moved away, or is not mounted any more, looks like one that was never there. It takes objects, too,
 // and nobody finds them. So what the store has seen at its top it never makes again (K25).
 
-// folderPerm is what folders may be used for, and by whom.
-const folderPerm = 0o750
-
 // top is the folder at the top of the store in which an object lies: it is the cluster's. Empty: the store itself.
 func top(k objstore.Key) string {
 	first, _, below := strings.Cut(string(k), "/")
@@ -68,7 +65,7 @@ func (s *Store) makeFolder(top, folder string) error {
 	}
 	at := filepath.Join(s.folder, top)
 	if _, seen := s.seen.Load(top); !seen || s.own {
-		if err := s.disk.MkdirAll(at); err != nil {
+		if err := s.mkdirAll(at); err != nil {
 			return err
 		}
 		s.seen.Store(top, true)
@@ -78,16 +75,8 @@ func (s *Store) makeFolder(top, folder string) error {
 		below = below[1:]
 	}
 	for _, name := range below {
-		parent := at
 		at = filepath.Join(at, name)
-		err := os.Mkdir(at, folderPerm)
-		if errors.Is(err, fs.ErrExist) {
-			continue
-		}
-		if err == nil {
-			err = s.disk.SyncDir(parent)
-		}
-		if err != nil {
+		if err := s.mkdir(at); err != nil {
 			return err
 		}
 	}

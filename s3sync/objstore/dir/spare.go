@@ -43,7 +43,7 @@ func (s *Spare) Room() (limit, used block.ByteCount, err error) {
 }
 
 func (s *Spare) roomLocked() (limit, used block.ByteCount, err error) {
-	if err := s.disk.MkdirAll(s.folder); err != nil {
+	if err := s.mkdirAll(s.folder); err != nil {
 		return 0, 0, failure(err, "making %s", s.folder)
 	}
 	if !s.known {

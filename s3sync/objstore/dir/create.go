@@ -1,0 +1,175 @@
+package dir
+
+import (
+	"crypto/rand"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	dirPerm  = 0o750
+	filePerm = 0o600
+)
+
+// directory is an open directory in which entries are created.
+//
+// Gateways run as the store's owner, but root runs commands that write to it. Root therefore
+// gives each new entry to the directory's owner, before the entry gets its name. That user can
+// replace any path in the store with a symbolic link, so the owner is read from the descriptor,
+// and is changed only through the descriptor of the entry just created.
+type directory struct {
+	fd       int
+	path     string
+	uid, gid int
+	foreign  bool // this process is root, and the directory is another user's
+}
+
+func openDirectory(path string) (*directory, error) {
+	d := &directory{path: path}
+	var st unix.Stat_t
+	err := uninterrupted(func() (err error) {
+		d.fd, err = unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+		return err
+	})
+	if err == nil {
+		if err = uninterrupted(func() error { return unix.Fstat(d.fd, &st) }); err != nil {
+			d.close()
+		}
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+	}
+	d.uid, d.gid, d.foreign = int(st.Uid), int(st.Gid), os.Geteuid() == 0 && st.Uid != 0
+	return d, nil
+}
+
+func (d *directory) close() { _ = unix.Close(d.fd) }
+
+// uninterrupted repeats a system call that a signal interrupted, as happens on network mounts.
+func uninterrupted(call func() error) error {
+	for {
+		if err := call(); !errors.Is(err, unix.EINTR) {
+			return err
+		}
+	}
+}
+
+func (d *directory) open(name string, flags int) (*os.File, error) {
+	var fd int
+	err := uninterrupted(func() (err error) {
+		fd, err = unix.Openat(d.fd, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC, filePerm)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), filepath.Join(d.path, name)), nil
+}
+
+// chown gives a new entry to the directory's owner. Mounts that map all users to one refuse
+// that, and do not need it.
+func (d *directory) chown(f *os.File) error {
+	if !d.foreign {
+		return nil
+	}
+	err := f.Chown(d.uid, d.gid)
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
+}
+
+// writeFile creates a complete, synced file. It fails with fs.ErrExist if the name is taken.
+func (d *directory) writeFile(name string, data []byte) error {
+	temp := unfinished + rand.Text()
+	f, err := d.open(temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Unlinkat(d.fd, temp, 0) }()
+	if err = d.chown(f); err == nil {
+		_, err = f.Write(data)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	err = uninterrupted(func() error { return unix.Linkat(d.fd, temp, d.fd, name, 0) })
+	if errors.Is(err, unix.EPERM) || errors.Is(err, errors.ErrUnsupported) { // no hard links here
+		return d.rename(temp, name)
+	}
+	return err
+}
+
+// rename fails with fs.ErrExist if the new name is taken. That check is atomic only where the
+// file system supports it.
+func (d *directory) rename(from, to string) error {
+	err := uninterrupted(func() error { return unix.Renameat2(d.fd, from, d.fd, to, unix.RENAME_NOREPLACE) })
+	if !errors.Is(err, unix.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
+	if unix.Fstatat(d.fd, to, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW) == nil {
+		return fs.ErrExist
+	}
+	return uninterrupted(func() error { return unix.Renameat(d.fd, from, d.fd, to) })
+}
+
+// mkdir creates a subdirectory. It fails with fs.ErrExist if the name is taken.
+func (d *directory) mkdir(name string) error {
+	if !d.foreign {
+		return uninterrupted(func() error { return unix.Mkdirat(d.fd, name, dirPerm) })
+	}
+	temp := unfinished + rand.Text()
+	if err := uninterrupted(func() error { return unix.Mkdirat(d.fd, temp, dirPerm) }); err != nil {
+		return err
+	}
+	defer func() { _ = unix.Unlinkat(d.fd, temp, unix.AT_REMOVEDIR) }()
+	f, err := d.open(temp, unix.O_RDONLY|unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err := f.Readdirnames(1); !errors.Is(err, io.EOF) {
+		return errors.Join(errors.New("the new directory was replaced while it was being created"), err)
+	}
+	if err := d.chown(f); err != nil {
+		return err
+	}
+	return d.rename(temp, name)
+}
+
+// mkdir durably creates a directory whose parent exists, unless it exists too.
+func (s *Store) mkdir(path string) error {
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
+	parent, err := openDirectory(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer parent.close()
+	if err := parent.mkdir(filepath.Base(path)); err != nil && !errors.Is(err, fs.ErrExist) {
+		return &fs.PathError{Op: "mkdir", Path: path, Err: err}
+	}
+	return s.syncDir(parent.path)
+}
+
+// mkdirAll is mkdir that also creates missing parents.
+func (s *Store) mkdirAll(path string) error {
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
+	if parent := filepath.Dir(path); parent != path {
+		if err := s.mkdirAll(parent); err != nil {
+			return err
+		}
+	}
+	return s.mkdir(path)
+}
