@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/storecheck"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
@@ -27,7 +28,7 @@ func beginDevBackup(ctx context.Context, d *daemon, m *metadata.Client, data str
 	case !given:
 		to = objstore.Address{Folder: filepath.Join(data, "backup"), Spare: true}.String()
 	case address != "":
-		at, err := objstore.ParseAddress(address)
+		at, err := storecheck.ParseAddress(address)
 		if err != nil {
 			return usageError{commandPath(d.c), err}
 		}

@@ -11,10 +11,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/storecheck"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
 // settingJSON is a setting in JSON output. The numbers are in its unit: percent, seconds, or
@@ -75,7 +75,7 @@ func storable(name, value string) (string, error) {
 	if name != setting.Backup.Name && name != setting.BackupBegun.Name || slices.Contains([]string{"default", "none", "off"}, strings.ToLower(strings.TrimSpace(value))) {
 		return value, nil
 	}
-	at, err := objstore.ParseAddress(value)
+	at, err := storecheck.ParseAddress(value)
 	return at.String(), err
 }
 
