@@ -1,0 +1,106 @@
+package catalog
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// ID is a volume's ID, stored as text.
+type ID block.VolumeID
+
+// MarshalText implements encoding.TextMarshaler.
+func (id ID) MarshalText() ([]byte, error) { return []byte(block.VolumeID(id).String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (id *ID) UnmarshalText(text []byte) error {
+	parsed, err := block.ParseVolumeID(string(text))
+	*id = ID(parsed)
+	return err
+}
+
+// Summary is what both the catalog and a volume's record say. The one with the higher revision is right.
+type Summary struct {
+	ID       ID              `json:"id"`
+	Revision record.Revision `json:"revision"`
+	Name     string          `json:"name"`
+	Deleted  bool            `json:"deleted,omitempty"`
+	// Excluded is set for a volume with --backup off.
+	Excluded bool `json:"excluded,omitempty"`
+	// Empty is set if the volume has no groups and no origin, so that it needs no packs.
+	Empty bool `json:"empty,omitempty"`
+}
+
+// Record describes one volume. Its access list, keys, snapshots and source have their own objects,
+// which earlier releases read.
+type Record struct {
+	Summary
+	Created   time.Time  `json:"created,omitzero"`
+	DeletedAt time.Time  `json:"deleted_at,omitzero"`
+	PastNames []PastName `json:"past_names,omitempty"` // the oldest first
+	// Erased is set when the deletion of the volume's backup has begun (K37).
+	Erased bool `json:"erased,omitempty"`
+
+	// The settings are zero for a volume that was deleted before its cluster published records.
+	Size        block.ByteCount `json:"size"`
+	GroupSize   block.ByteCount `json:"group_size"`
+	MaxSize     block.ByteCount `json:"max_size,omitempty"`
+	Copies      int             `json:"copies"`
+	WriteQuorum int             `json:"write_quorum"`
+	ReadQuorum  int             `json:"read_quorum"`
+	Owner       metadata.Owner  `json:"owner,omitempty"`
+	IOPS        int             `json:"iops,omitempty"`
+	Bandwidth   block.ByteCount `json:"bandwidth,omitempty"`
+	Origin      *Origin         `json:"origin,omitempty"`
+
+	// Access and Keys number the newest objects in access/ and keys/, so that a reader notices their
+	// loss. They are 0 if the volume has none.
+	Access metadata.AccessNumber `json:"access,omitempty"`
+	Keys   metadata.KeysRevision `json:"keys,omitempty"`
+
+	// Fallback is set by Describe if a newer record is unreadable.
+	Fallback error `json:"-"`
+}
+
+// PastName is a name that a volume had until a time.
+type PastName struct {
+	Name  string    `json:"name"`
+	Until time.Time `json:"until"`
+}
+
+// Origin is the restore point that a volume was created from.
+type Origin struct {
+	Volume ID        `json:"volume"`
+	Time   time.Time `json:"time"`
+}
+
+// Quorum returns the volume's quorum.
+func (r *Record) Quorum() metadata.Quorum {
+	return metadata.Quorum{Copies: r.Copies, Write: r.WriteQuorum, Read: r.ReadQuorum}
+}
+
+// Catalog lists a cluster's volumes and settings as of one Raft index. It omits permanently deleted volumes.
+type Catalog struct {
+	Revision record.Revision   `json:"revision"`
+	Time     time.Time         `json:"time"`
+	Settings map[string]string `json:"settings,omitempty"` // those that were changed, as 'cluster set' takes them
+	Volumes  []Entry           `json:"volumes"`
+
+	// Fallback is set by Read if a newer catalog is unreadable.
+	Fallback error `json:"-"`
+}
+
+// Entry is a volume in the catalog.
+type Entry struct {
+	Summary
+	// Head is the newest complete restore point that the cluster knew to be stored (K31).
+	Head Point `json:"head,omitzero"`
+}
+
+// Point identifies a restore point (K32).
+type Point struct {
+	Number block.MomentNumber `json:"number"`
+	Time   time.Time          `json:"time"`
+}

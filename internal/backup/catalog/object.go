@@ -1,0 +1,181 @@
+package catalog
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+const (
+	// maxObject bounds what a reader loads. A catalog of 4,096 volumes has about 1 MiB.
+	maxObject = 64 * block.MiB
+	// keptRecords and keptCatalogs are how many stay, as fallbacks, when a new one is published.
+	keptRecords  = 3
+	keptCatalogs = 8
+	// listTries is how often a reader lists again because a publisher has pruned what it listed.
+	listTries = 3
+)
+
+// objectName matches the last part of a key: the inverted revision, so that the newest object is
+// listed first, then the CRC32C of the content. Two publishers therefore never compete for a key.
+var objectName = regexp.MustCompile(`^([0-9a-f]{16})-([0-9a-f]{8})$`)
+
+// series is a directory of JSON objects, of which the newest counts.
+type series struct {
+	store  objstore.Store
+	prefix string
+}
+
+func records(v view.Volume) series { return series{v.Store, pack.Root(v.Cluster, v.ID) + "record/"} }
+
+// catalogs lie under the zero volume ID, which earlier releases skip as a volume without packs.
+func catalogs(s objstore.Store, cluster block.ClusterID) series {
+	return series{s, pack.Root(cluster, block.VolumeID{}) + "catalog/"}
+}
+
+// stored is an object of a series.
+type stored struct {
+	objstore.Object
+	revision record.Revision
+	sum      block.Sum
+}
+
+// list returns the objects, the newest first. It ignores stray files (K40).
+func (s series) list(ctx context.Context) (all []stored, err error) {
+	for o, err := range objstore.All(ctx, s.store, s.prefix, "") {
+		if err != nil {
+			return nil, err
+		}
+		if m := objectName.FindStringSubmatch(strings.TrimPrefix(string(o.Key), s.prefix)); m != nil {
+			revision, _ := strconv.ParseUint(m[1], 16, 64) // the pattern has checked both
+			sum, _ := strconv.ParseUint(m[2], 16, 32)
+			all = append(all, stored{o, record.Revision(^revision), block.Sum(sum)})
+		}
+	}
+	return all, nil
+}
+
+// put stores value, and replaces a damaged copy of it.
+func (s series) put(ctx context.Context, revision record.Revision, value any) (objstore.Key, error) {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return "", err
+	}
+	key := objstore.Key(fmt.Sprintf("%s%016x-%08x", s.prefix, ^uint64(revision), uint32(block.Checksum(data))))
+	if err := s.store.Put(ctx, key, data); !errors.Is(err, block.Exists) {
+		return key, err
+	}
+	there, err := s.store.Get(ctx, key, 0, block.ByteCount(len(data)))
+	if err == nil && bytes.Equal(there, data) || err != nil && !view.Unreadable(err) {
+		return key, err
+	}
+	if err := s.store.Delete(ctx, key); err != nil {
+		return key, err
+	}
+	return key, objstore.Ensure(ctx, s.store, key, data)
+}
+
+// prune deletes the objects that are older than the one just written, but for keep-1 of them.
+func (s series) prune(ctx context.Context, written objstore.Key, keep int) error {
+	all, err := s.list(ctx)
+	for _, o := range all {
+		if err != nil || o.Key <= written {
+			continue
+		}
+		if keep--; keep <= 0 {
+			err = s.store.Delete(ctx, o.Key)
+		}
+	}
+	return err
+}
+
+// newest decodes the newest readable object. skipped says why a newer one is unreadable (K40).
+// An outage is an error, not a reason to fall back.
+func newest[T any](ctx context.Context, s series) (value *T, skipped, err error) {
+tries:
+	for try := 1; ; try++ {
+		all, err := s.list(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		if len(all) == 0 {
+			return nil, nil, block.Errorf(block.NotFound, "%s has nothing in %s", s.store, s.prefix)
+		}
+		for _, o := range all {
+			value = new(T)
+			switch err := s.get(ctx, o, value); {
+			case err == nil:
+				return value, skipped, nil
+			case ctx.Err() != nil || errors.Is(err, block.Unavailable):
+				return nil, nil, err
+			case errors.Is(err, block.NotFound) && try < listTries:
+				skipped = nil
+				continue tries
+			case skipped == nil:
+				skipped = block.Errorf(block.Corrupt, "%s is unreadable: %v", o.Key, err)
+			}
+		}
+		return nil, nil, skipped
+	}
+}
+
+func (s series) get(ctx context.Context, o stored, into any) error {
+	if o.Size == 0 || o.Size > maxObject {
+		return block.Errorf(block.Corrupt, "it has %d bytes", o.Size)
+	}
+	data, err := s.store.Get(ctx, o.Key, 0, o.Size)
+	if err != nil {
+		return err
+	}
+	if block.Checksum(data) != o.sum {
+		return block.Errorf(block.Corrupt, "its checksum is wrong")
+	}
+	return json.Unmarshal(data, into)
+}
+
+// Read returns a cluster's newest readable catalog. Error kinds: NotFound: it has none; Corrupt: all are
+// unreadable; those of the store.
+func Read(ctx context.Context, s objstore.Store, cluster block.ClusterID) (*Catalog, error) {
+	c, skipped, err := newest[Catalog](ctx, catalogs(s, cluster))
+	if err == nil {
+		c.Fallback = skipped
+	}
+	return c, err
+}
+
+// Describe returns a volume's newest readable record. Error kinds: as Read.
+func Describe(ctx context.Context, v view.Volume) (*Record, error) {
+	r, skipped, err := newest[Record](ctx, records(v))
+	if err != nil {
+		return nil, err
+	}
+	if r.ID != ID(v.ID) {
+		return nil, block.Errorf(block.Corrupt, "%s has a record of volume %v", records(v).prefix, block.VolumeID(r.ID))
+	}
+	r.Fallback = skipped
+	return r, nil
+}
+
+// revisionMargin covers records that were published after the newest catalog.
+const revisionMargin = 1 << 32
+
+// Highest returns a revision that no record or catalog of a cluster exceeds. A cluster that claims the
+// store must continue above it (K30).
+func Highest(ctx context.Context, s objstore.Store, cluster block.ClusterID) (record.Revision, error) {
+	all, err := catalogs(s, cluster).list(ctx)
+	if len(all) == 0 {
+		return revisionMargin, err
+	}
+	return all[0].revision + revisionMargin, nil
+}

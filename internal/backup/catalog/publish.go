@@ -1,0 +1,252 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/setting"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// Cluster is the part of *client.Client that Publish uses.
+type Cluster interface {
+	Publication(ctx context.Context) (record.Publication, error)
+	Published(ctx context.Context, g record.Generation, volumes []record.VolumeRevision, catalog record.Revision) error
+}
+
+// publishAtOnce is how many volumes are published concurrently.
+const publishAtOnce = 8
+
+// Publish stores the changed records and then the catalog, and reports that to the cluster (K34). It may
+// be repeated, or run twice at once. A volume that fails does not keep the others from being published.
+//
+// s must be the store of generation g, and the caller must have checked that it is mounted (K25) and
+// that the cluster owns it (K30). Error kinds: Stale: the generation has changed; those of the store.
+func Publish(ctx context.Context, c Cluster, s objstore.Store, g record.Generation) error {
+	for {
+		p, err := c.Publication(ctx)
+		if err != nil {
+			return err
+		}
+		if p.Cluster.Generation != g {
+			return block.Errorf(block.Stale, "the cluster's backup store has changed")
+		}
+		w := writer{s, p.Cluster}
+		done, failed := w.volumes(ctx, p.Changed)
+		// Readers notice a record that is older than its entry, so the catalog need not wait for it.
+		var catalog record.Revision
+		if !p.More {
+			if err = w.catalog(ctx, &p); err == nil {
+				catalog = p.Cluster.Revision
+			}
+			failed = errors.Join(failed, err)
+		}
+		if len(done) == 0 && catalog == 0 {
+			return failed
+		}
+		if err := c.Published(ctx, g, done, catalog); err != nil || !p.More {
+			return errors.Join(failed, err)
+		}
+	}
+}
+
+// writer writes one publication.
+type writer struct {
+	store   objstore.Store
+	cluster record.Cluster
+}
+
+// volumes returns the revisions that it has stored, and the first failure.
+func (w writer) volumes(ctx context.Context, changed []record.Changed) (done []record.VolumeRevision, err error) {
+	errs := make([]error, len(changed))
+	var tasks errgroup.Group
+	tasks.SetLimit(publishAtOnce)
+	for i := range changed {
+		tasks.Go(func() error {
+			errs[i] = w.volume(ctx, &changed[i])
+			return nil
+		})
+	}
+	_ = tasks.Wait() // the errors are in errs
+	for i := range changed {
+		r := &changed[i].Record
+		if errs[i] == nil {
+			done = append(done, record.VolumeRevision{Volume: r.Volume, Revision: r.Revision})
+		} else if err == nil {
+			err = fmt.Errorf("publishing the settings of volume %s: %w", r.Name, errs[i])
+		}
+	}
+	return done, err
+}
+
+func (w writer) volume(ctx context.Context, x *record.Changed) error {
+	at := view.Volume{Store: w.store, Cluster: w.cluster.ID, ID: x.Record.Volume}
+	r, err := recordOf(ctx, at, x)
+	if err != nil {
+		return err
+	}
+	// These need a record only to describe what the store has of them already.
+	if r.Excluded || r.Erased || x.Record.State == record.Purged && (r.Empty || r.Size == 0) {
+		if found, err := objstore.First(ctx, w.store, pack.Root(at.Cluster, at.ID), "", 1); len(found) == 0 {
+			return err
+		}
+	}
+	// The record goes first. If the rest fails, readers see that the stored access list is outdated.
+	key, err := records(at).put(ctx, r.Revision, r)
+	if err != nil || r.Erased {
+		return err
+	}
+	if err := putAccess(ctx, at, x.Volume.Access); err != nil {
+		return err
+	}
+	if err := PutKeys(ctx, at, x.Volume.Keys); err != nil {
+		return err
+	}
+	if o := x.Volume.Origin; o != nil && o.Store == w.store.String() {
+		if err := at.SetSource(ctx, view.Volume{Cluster: o.Cluster, ID: o.Volume}); err != nil {
+			return err
+		}
+	}
+	if err := putSnapshots(ctx, at, x.Record.Snapshots); err != nil {
+		return err
+	}
+	w.prune(ctx, records(at), key, keptRecords)
+	return nil
+}
+
+// prune ignores failures: the next publication tries again, and a store that refuses deletions must
+// not keep the cluster's description from counting as stored.
+func (w writer) prune(ctx context.Context, s series, written objstore.Key, keep int) {
+	if w.cluster.Ownership == record.Owned {
+		_ = s.prune(ctx, written, keep)
+	}
+}
+
+// recordOf returns the record to store. The cluster forgets a purged volume's settings once they are
+// published, so later records copy them from the previous one.
+func recordOf(ctx context.Context, at view.Volume, x *record.Changed) (*Record, error) {
+	r := NewRecord(x)
+	if r.Size > 0 {
+		return r, nil
+	}
+	previous, err := Describe(ctx, at)
+	if view.Unreadable(err) || err == nil && previous.Fallback != nil { // outdated settings must not look current
+		return r, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	previous.Revision, previous.Erased = r.Revision, r.Erased
+	if !previous.Deleted {
+		previous.Deleted, previous.DeletedAt = true, r.DeletedAt
+	}
+	return previous, nil
+}
+
+// NewRecord returns the record that describes a volume.
+func NewRecord(x *record.Changed) *Record {
+	v := &x.Volume
+	r := &Record{
+		Summary: Summary{
+			ID: ID(x.Record.Volume), Revision: x.Record.Revision, Name: x.Record.Name,
+			Excluded: v.Unsaved, Empty: v.Geometry.Size > 0 && v.PGs == 0 && v.Origin == nil,
+		},
+		Erased: x.Record.Deletion != record.NotDeleting,
+		Size:   v.Geometry.Size, GroupSize: v.Geometry.PGSize, MaxSize: v.MaxSize,
+		Copies: v.Quorum.Copies, WriteQuorum: v.Quorum.Write, ReadQuorum: v.Quorum.Read,
+		Owner: v.Owner, IOPS: v.Limits.IOPS, Bandwidth: v.Limits.Bandwidth, Access: v.Access.Last(),
+		Created: v.Created.UTC(),
+	}
+	if x.Record.State != record.Live {
+		r.Deleted, r.DeletedAt = true, x.Record.DeletedAt.UTC()
+	}
+	for _, p := range x.Record.PastNames {
+		r.PastNames = append(r.PastNames, PastName{p.Name, p.Until.UTC()})
+	}
+	if v.Origin != nil {
+		r.Origin = &Origin{ID(v.Origin.Volume), v.Origin.Time.UTC()}
+	}
+	if v.Keys != nil {
+		r.Keys = v.Keys.Revision
+	}
+	return r
+}
+
+func (w writer) catalog(ctx context.Context, p *record.Publication) error {
+	c := Catalog{Revision: p.Cluster.Revision, Time: p.Cluster.Now.UTC(), Settings: map[string]string{}, Volumes: make([]Entry, len(p.Entries))}
+	for _, s := range p.Settings {
+		if s.Name != setting.Backup.Name && s.Name != setting.BackupBegun.Name {
+			c.Settings[s.Name] = s.Value
+		}
+	}
+	for i, e := range p.Entries {
+		c.Volumes[i] = Entry{
+			Summary{ID: ID(e.Volume), Revision: e.Revision, Name: e.Name, Deleted: e.State != record.Live, Excluded: e.Excluded, Empty: e.Empty},
+			Point{e.Head.Point.Number, e.Head.Point.Time.UTC()},
+		}
+	}
+	s := catalogs(w.store, w.cluster.ID)
+	key, err := s.put(ctx, c.Revision, &c)
+	if err != nil {
+		return fmt.Errorf("publishing the catalog: %w", err)
+	}
+	w.prune(ctx, s, key, keptCatalogs)
+	return nil
+}
+
+// putSnapshots stores the snapshots whose objects are missing. It deletes none: 'snapshot delete' deletes
+// the object before the pin.
+func putSnapshots(ctx context.Context, at view.Volume, pinned []record.Snapshot) error {
+	if len(pinned) == 0 {
+		return nil
+	}
+	prefix, stored := pack.Root(at.Cluster, at.ID)+"snapshot/", map[string]bool{}
+	for o, err := range objstore.All(ctx, at.Store, prefix, "") {
+		if err != nil {
+			return err
+		}
+		stored[strings.TrimPrefix(string(o.Key), prefix)] = true
+	}
+	for _, s := range pinned {
+		if stored[s.Name] || s.Lost {
+			continue
+		}
+		if err := at.SetName(ctx, view.Named{Name: s.Name, Moment: s.Point.Number, Time: s.Point.Time}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func putAccess(ctx context.Context, at view.Volume, a *metadata.Access) error {
+	if a.Last() == 0 {
+		return nil
+	}
+	list := view.Access{Number: view.AccessNumber(a.Number), All: a.All}
+	for _, x := range a.Clients {
+		list.Clients = append(list.Clients, view.Allowed(x))
+	}
+	return at.SetAccess(ctx, list)
+}
+
+// PutKeys stores a volume's wrapped keys (E8). k may be nil. Error kind: NotFound: the store has nothing
+// of the volume.
+func PutKeys(ctx context.Context, at view.Volume, k *metadata.Keys) error {
+	if k == nil {
+		return nil
+	}
+	wrapped, err := metadata.EncodeKeys(k)
+	if err != nil {
+		return err
+	}
+	return at.SetKeys(ctx, uint32(k.Revision), wrapped)
+}
