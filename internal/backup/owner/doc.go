@@ -1,0 +1,7 @@
+// Package owner confirms that the cluster is the only one that writes to its part of the backup
+// store (K30).
+//
+// A copy of a cluster has the same identifiers as the original, but draws different random numbers.
+// So the cluster writes random tokens to the store, and the metadata service judges those that it
+// finds there. This package does the store's side: list, write, list again.
+package owner

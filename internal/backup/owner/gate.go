@@ -1,0 +1,194 @@
+package owner
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+)
+
+const (
+	// lostAfter is how long the confirmed token must be missing before the store counts as
+	// emptied (K38). A cached directory can hide a new object for a minute.
+	lostAfter = 5 * time.Minute
+	// relistEvery is the pause between two listings that wait for a token.
+	relistEvery = 5 * time.Second
+)
+
+// errMoved means that another round has finished, or a new generation has begun, during this one.
+var errMoved = block.Errorf(block.Stale, "the backup's state changed while its store was checked")
+
+// Gate runs token rounds, one at a time. It is safe for concurrent use.
+type Gate struct {
+	records *client.Client
+	clock   clock.Clock
+	busy    chan struct{} // holds a value during a round
+}
+
+// NewGate returns a gate. It makes no request yet.
+func NewGate(records *client.Client, c clock.Clock) *Gate {
+	return &Gate{records: records, clock: c, busy: make(chan struct{}, 1)}
+}
+
+// Uses reports whether s is the cluster's store.
+func Uses(c record.Cluster, s objstore.Store) bool {
+	if c.Address == s.String() {
+		return true
+	}
+	at, err := objstore.ParseAddress(c.Address)
+	return err == nil && at.String() == s.String()
+}
+
+// Refusal returns why the cluster may not begin sessions or delete objects, or nil. Error kind: Held.
+func Refusal(c record.Cluster) error {
+	switch c.Ownership {
+	case record.Owned:
+		return nil
+	case record.Recovered:
+		return block.Errorf(block.Held, "the backup is stopped because the metadata service was recovered from an older state. To resume it, run: sextant cluster set backup=ADDRESS")
+	case record.Claiming:
+		return block.Errorf(block.Held, "the backup is stopped until a gateway has claimed the store %s. To do that now, run: sextant backup claim", c.Address)
+	default:
+		return block.Errorf(block.Held, "a copy of this cluster also writes to %s, so no upload is started and nothing is deleted. Stop the copy or give it another backup address, then run in the cluster that stays: sextant backup claim", c.Address)
+	}
+}
+
+// Confirm returns nil if the cluster may begin a session or delete objects in s now. It runs a round
+// unless the last one is fresh. Below record.Level it always succeeds.
+// Error kinds: Held (see Refusal); Stale: s is not the cluster's store; those of the store.
+func (g *Gate) Confirm(ctx context.Context, s objstore.Store) (record.Cluster, error) {
+	settled := func(c record.Cluster) bool { return c.Fresh || c.Ownership != record.Owned }
+	c, err := g.read(ctx, s)
+	if err == nil && hasTokens(c) && !settled(c) {
+		c, err = g.run(ctx, s, settled)
+	}
+	if err != nil {
+		return c, err
+	}
+	return c, Refusal(c)
+}
+
+// Round writes a token even if the last one is fresh. A conflict is a result, not an error.
+func (g *Gate) Round(ctx context.Context, s objstore.Store) (record.Cluster, error) {
+	return g.run(ctx, s, func(record.Cluster) bool { return false })
+}
+
+func hasTokens(c record.Cluster) bool { return c.Active && !c.Spare }
+
+func (g *Gate) read(ctx context.Context, s objstore.Store) (record.Cluster, error) {
+	c, err := g.records.Cluster(ctx)
+	if err == nil && c.Active && !Uses(c, s) {
+		err = block.Errorf(block.Stale, "%s is no longer the cluster's backup store", s)
+	}
+	return c, err
+}
+
+// run runs a round unless it is settled by the time that it is this caller's turn.
+func (g *Gate) run(ctx context.Context, s objstore.Store, settled func(record.Cluster) bool) (record.Cluster, error) {
+	select {
+	case <-ctx.Done():
+		return record.Cluster{}, ctx.Err()
+	case g.busy <- struct{}{}:
+	}
+	defer func() { <-g.busy }()
+	for {
+		c, err := g.read(ctx, s)
+		if err != nil || !hasTokens(c) || settled(c) {
+			return c, err
+		}
+		if c, err = g.round(ctx, s, c); err != errMoved { //nolint:errorlint // only this very error restarts the round
+			return c, err
+		}
+	}
+}
+
+func (g *Gate) round(ctx context.Context, s objstore.Store, c record.Cluster) (record.Cluster, error) {
+	seen, err := g.await(ctx, s, c, func(seen []record.Token) bool { return !missing(c.Confirmed, seen) })
+	if errors.Is(err, block.NotFound) {
+		return c, g.lost(ctx, s, c)
+	}
+	if err != nil {
+		return c, err
+	}
+	if mutant.On(mutant.ForeignTokenIgnored) {
+		seen = nil
+	}
+	token, c, err := g.records.DrawToken(ctx, c.Generation, seen)
+	if err != nil || token == (record.Token{}) {
+		return c, err
+	}
+	if err := objstore.Ensure(ctx, s, tokenKey(c.ID, token), nil); errors.Is(err, block.NoSpace) {
+		token = record.Token{} // the listing alone permits deletions, which free space
+	} else if err != nil {
+		return c, err
+	}
+	seen, err = g.await(ctx, s, c, func(seen []record.Token) bool {
+		return token == (record.Token{}) || slices.Contains(seen, token) || len(seen) == tokensListed && !missing(token, seen)
+	})
+	if errors.Is(err, block.NotFound) {
+		return c, block.Errorf(block.Unavailable, "%s accepted the object %s but does not list it", s, tokenKey(c.ID, token))
+	}
+	if err != nil {
+		return c, err
+	}
+	listed := seen
+	if mutant.On(mutant.ForeignTokenIgnored) {
+		seen = []record.Token{token}
+	}
+	if c, err = g.records.ConfirmToken(ctx, c.Generation, token, seen); err == nil && c.Ownership == record.Owned {
+		for _, t := range listed[min(len(listed), tokensKept):] {
+			_ = s.Delete(ctx, tokenKey(c.ID, t)) // the next round tries again
+		}
+	}
+	return c, err
+}
+
+// await lists the tokens until ok accepts them. Error kinds: NotFound after lostAfter; errMoved.
+func (g *Gate) await(ctx context.Context, s objstore.Store, c record.Cluster, ok func([]record.Token) bool) ([]record.Token, error) {
+	for began := g.clock.Elapsed(); ; {
+		waited := g.clock.Elapsed() - began
+		seen, err := Tokens(ctx, s, c.ID)
+		switch {
+		case errors.Is(err, block.NotFound):
+			return nil, block.Errorf(block.Unavailable, "listing tokens: %v", err)
+		case err != nil || ok(seen):
+			return seen, err
+		case waited >= lostAfter:
+			return nil, block.Errorf(block.NotFound, "a token is missing")
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-g.clock.After(relistEvery):
+		}
+		now, err := g.records.Cluster(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if now.Generation != c.Generation || now.Confirmed != c.Confirmed {
+			return nil, errMoved
+		}
+	}
+}
+
+// lost begins a new generation if a read of the confirmed token agrees with the listings that it is gone.
+func (g *Gate) lost(ctx context.Context, s objstore.Store, c record.Cluster) error {
+	key := tokenKey(c.ID, c.Confirmed)
+	switch _, err := s.Get(ctx, key, 0, 1); {
+	case err == nil, errors.Is(err, block.Corrupt), errors.Is(err, objstore.ErrArchived): // Corrupt: it is empty
+		return block.Errorf(block.Unavailable, "%s has the object %s but does not list it", s, key)
+	case !errors.Is(err, block.NotFound):
+		return err
+	}
+	if _, err := g.records.LostStore(ctx, c.Generation); err != nil && !errors.Is(err, block.Stale) {
+		return err
+	}
+	return errMoved
+}

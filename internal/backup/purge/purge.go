@@ -1,0 +1,145 @@
+package purge
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+const (
+	// batchSize is how many objects are removed under one confirmation.
+	batchSize = 1000
+	// deletesAtOnce bounds concurrent requests.
+	deletesAtOnce = 16
+)
+
+// Env is what a deletion needs.
+type Env struct {
+	Records *client.Client
+	Gate    *owner.Gate
+	Store   objstore.Store
+	// Publish writes the changed records to the store (K34).
+	Publish func(ctx context.Context) error
+}
+
+// errFinished means that another process has finished the deletion.
+var errFinished = errors.New("the deletion has finished")
+
+// Backup commits the deletion of a volume's backup, publishes it, removes the objects, and drops the
+// record. With record.Automatic it only continues a deletion that was committed before. It returns
+// how many objects it removed. Error kinds: those of [client.Client.BeginDelete],
+// [owner.Gate.Confirm] and the store.
+func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion) (int, error) {
+	c, err := env.Gate.Confirm(ctx, env.Store)
+	if err != nil {
+		return 0, err
+	}
+	at := view.Volume{Store: env.Store, Cluster: c.ID, ID: id}
+	if mutant.On(mutant.DeleteBeforeCommit) {
+		_, _ = Objects(ctx, at)
+	}
+	r, err := env.Records.BeginDelete(ctx, c.Generation, id, why)
+	if err != nil {
+		return 0, err
+	}
+	// A full store cannot take the record, and deleting is what makes room.
+	if r.Published < r.Revision {
+		if err := env.Publish(ctx); err != nil && !errors.Is(err, block.NoSpace) {
+			return 0, err
+		}
+	}
+	n, err := remove(ctx, at, func() error {
+		if _, err := env.Gate.Confirm(ctx, env.Store); err != nil {
+			return err
+		}
+		_, err := env.Records.BeginDelete(ctx, c.Generation, id, record.Automatic)
+		return unlessFinished(ctx, env, id, err)
+	})
+	if err == nil {
+		err = unlessFinished(ctx, env, id, env.Records.EndDelete(ctx, r))
+	}
+	if errors.Is(err, errFinished) {
+		return n, nil
+	}
+	return n, err
+}
+
+// unlessFinished replaces a refusal with errFinished if the backup is no longer being deleted.
+func unlessFinished(ctx context.Context, env Env, id block.VolumeID, refusal error) error {
+	if refusal == nil || errors.Is(refusal, block.Stale) {
+		return refusal
+	}
+	r, _, err := env.Records.Record(ctx, id)
+	if errors.Is(err, block.NotFound) || err == nil && r.Deletion == record.NotDeleting {
+		return errFinished
+	}
+	return refusal
+}
+
+// Objects removes a backup that has no record: another cluster's, or any below record.Level.
+func Objects(ctx context.Context, at view.Volume) (int, error) {
+	return remove(ctx, at, func() error { return nil })
+}
+
+// remove deletes all objects of a volume. It calls confirm after the listing and before each batch, so
+// it never deletes an object that was written after the deletion ended.
+func remove(ctx context.Context, at view.Volume, confirm func() error) (removed int, err error) {
+	root := pack.Root(at.Cluster, at.ID)
+	var stages [lastStage + 1][]objstore.Key
+	for o, err := range objstore.All(ctx, at.Store, root, "") {
+		if err != nil {
+			return 0, err
+		}
+		dir, _, _ := strings.Cut(strings.TrimPrefix(string(o.Key), root), "/")
+		stages[stage(dir)] = append(stages[stage(dir)], o.Key)
+	}
+	for _, keys := range stages {
+		slices.Reverse(keys) // the oldest first: the newest manifest and record stay the longest
+		for batch := range slices.Chunk(keys, batchSize) {
+			if err := confirm(); err != nil {
+				return removed, err
+			}
+			tasks, ctx := errgroup.WithContext(ctx)
+			tasks.SetLimit(deletesAtOnce)
+			for _, k := range batch {
+				tasks.Go(func() error { return at.Store.Delete(ctx, k) })
+			}
+			if err := tasks.Wait(); err != nil {
+				return removed, err
+			}
+			removed += len(batch)
+		}
+	}
+	return removed, nil
+}
+
+const lastStage = 4
+
+// stage orders a volume's directories. What makes the backup visible goes last, so an interrupted
+// deletion is still listed. The access list and keys outlast the data that they protect.
+func stage(dir string) int {
+	switch pack.Folder(dir) {
+	case "snapshot", pack.Runs:
+		return 0
+	case pack.Log:
+		return 1
+	case pack.Manifests:
+		return 2
+	case "record":
+		return lastStage
+	default:
+		return 3
+	}
+}
