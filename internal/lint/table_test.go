@@ -234,6 +234,11 @@ var table = map[string]place{
 		why: "clusters that are looked at, and do not exist"},
 
 	// Level 3: running it.
+	"internal/backup/owner": {level: 2, may: append([]string{"internal/backup/client", "internal/backup/record", "s3sync/objstore", "s3sync/pack"}, nouns...), noFiles: true, noClock: true,
+		why: "gateways and commands confirm the store's ownership in the same way"},
+	"internal/backup/purge": {level: 2, may: append([]string{"internal/backup/client", "internal/backup/owner", "internal/backup/record", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...),
+		third: []string{syncPath}, noFiles: true, noClock: true,
+		why: "a gateway finishes the deletion that a command began"},
 	"internal/backup/agent": {level: 3, may: append([]string{"metadata", "metadata/setting", "s3sync/keep", "s3sync/objstore", "s3sync/objstore/dir", "s3sync/pack", "s3sync/upload", "s3sync/view"}, nouns...),
 		third: []string{unixPath}, noClock: true,
 		why: "a gateway's backup work reaches volumes, stores and time through interfaces, so the model test can run it"},
