@@ -1,7 +1,9 @@
 package pack
 
 import (
+	"bytes"
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -20,85 +22,144 @@ type Want struct {
 	Count block.Count
 }
 
-// Verify reads all data that a table names. Error kinds: those of Data.
-func (p *Pack) Verify(t *Table) error {
+// Span is a range of a pack's bytes that holds the chunks of some wanted blocks.
+type Span struct {
+	Offset, Length block.ByteCount
+	Wants          []Want
+}
+
+// All returns all data blocks of the table.
+func (t *Table) All() []Want {
 	var all []Want
-	for i, r := range t.Runs {
-		if r.Kind == Data {
+	for i := range t.Runs {
+		if r := &t.Runs[i]; r.Kind == Data {
 			all = append(all, Want{Run: i, Count: r.Count})
 		}
 	}
-	return p.Data(t, all, func(Want, []byte) error { return nil })
+	return all
 }
 
-// Data reads blocks and gives them to visit, verified, in the order in which they lie in the
-// pack. What visit is given is good until it returns. Error kinds: those of fetch and visit;
-// Corrupt.
-func (p *Pack) Data(t *Table, wants []Want, visit func(w Want, data []byte) error) error {
+// Spans sorts wants by their place in the pack, and groups nearby chunks into spans of at most
+// limit bytes. A span has at least one chunk, so a limit of 0 returns one span per chunk.
+func (t *Table) Spans(wants []Want, limit block.ByteCount) []Span {
 	chunkOf := func(w Want) int { return t.Runs[w.Run].chunk }
 	slices.SortFunc(wants, func(a, b Want) int {
 		return cmp.Or(cmp.Compare(chunkOf(a), chunkOf(b)), cmp.Compare(a.Run, b.Run), cmp.Compare(a.Skip, b.Skip))
 	})
+	var spans []Span
 	for len(wants) > 0 {
-		start, n := t.chunks[chunkOf(wants[0])].offset, 0
-		end := start
-		for ; n < len(wants); n++ { // a table's chunks lie in their order
+		first := &t.chunks[chunkOf(wants[0])]
+		start, end, n := first.offset, first.offset+first.length, 1
+		for ; n < len(wants); n++ {
+			if chunkOf(wants[n]) == chunkOf(wants[n-1]) {
+				continue
+			}
 			c := &t.chunks[chunkOf(wants[n])]
-			if n > 0 && (c.offset < start || c.offset > end+maxGap || c.offset+c.length > start+maxSpan) {
+			if c.offset < end || c.offset > end+maxGap || c.offset+c.length > start+limit {
 				break
 			}
-			end = max(end, c.offset+c.length)
+			end = c.offset + c.length
 		}
-		stored, err := p.fetch(start, end-start)
+		spans, wants = append(spans, Span{start, end - start, wants[:n:n]}), wants[n:]
+	}
+	return spans
+}
+
+// Verify reads all data that a table names. Error kinds: those of Data.
+func (p *Pack) Verify(t *Table) error {
+	return p.Data(t, t.All(), func(Want, []byte) error { return nil })
+}
+
+// Data reads blocks, verifies them, and passes them to visit in the order in which they lie in the
+// pack. The data is valid until visit returns. Error kinds: those of fetch and visit; Corrupt.
+func (p *Pack) Data(t *Table, wants []Want, visit func(w Want, data []byte) error) error {
+	for _, s := range t.Spans(wants, maxSpan) {
+		stored, err := p.fetch(s.Offset, s.Length)
 		if err != nil {
 			return err
 		}
-		if err := p.visitSpan(t, wants[:n], start, stored, visit); err != nil {
+		if err := p.Decode(t, s, stored, visit, func(_ Want, why error) error { return why }); err != nil {
 			return err
 		}
-		wants = wants[n:]
 	}
 	return nil
 }
 
-func (p *Pack) visitSpan(t *Table, wants []Want, start block.ByteCount, stored []byte, visit func(w Want, data []byte) error) error {
+// Decode expands and verifies the stored bytes of a span. Each wanted block goes either to visit,
+// or to damaged with an error of kind Corrupt. It returns the first error that they return.
+func (p *Pack) Decode(t *Table, s Span, stored []byte, visit func(w Want, data []byte) error, damaged func(w Want, why error) error) error {
 	last := -1
 	var plain []byte
-	for _, w := range wants {
+	var unreadable error
+	for _, w := range s.Wants {
 		r := &t.Runs[w.Run]
 		if r.chunk != last {
 			c := &t.chunks[r.chunk]
-			var err error
-			if plain, err = p.chunk(c, stored[c.offset-start:][:c.length]); err != nil {
-				return err
-			}
+			plain, unreadable = p.chunk(c, stored[c.offset-s.Offset:][:c.length])
 			last = r.chunk
 		}
-		data := plain[int(r.at+w.Skip)*block.Size:][:int(w.Count)*block.Size]
-		for i := range w.Count {
-			if block.Checksum(data[int(i)*block.Size:][:block.Size]) != r.Sums[w.Skip+i] {
-				return block.Errorf(block.Corrupt, "block %d is not what was written there", r.Block+block.Index(w.Skip+i))
-			}
+		var err error
+		if unreadable != nil {
+			err = damaged(w, unreadable)
+		} else {
+			err = checkBlocks(r, w, plain[int(r.at+w.Skip)*block.Size:][:int(w.Count)*block.Size], visit, damaged)
 		}
-		if err := visit(w, data); err != nil {
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// chunk expands a chunk's stored bytes.
-func (p *Pack) chunk(c *chunk, stored []byte) ([]byte, error) {
-	n := block.ByteCount(c.blocks) * block.Size
-	if !c.compressed {
-		if block.Checksum(stored) != c.sum {
-			return nil, block.Errorf(block.Corrupt, "%d bytes of the pack are damaged", len(stored))
+// checkBlocks splits the data of w into intact stretches and single damaged blocks.
+func checkBlocks(r *Run, w Want, data []byte, visit func(Want, []byte) error, damaged func(Want, error) error) error {
+	for w.Count > 0 {
+		n := block.Count(0)
+		for n < w.Count && block.Checksum(data[int(n)*block.Size:][:block.Size]) == r.Sums[w.Skip+n] {
+			n++
 		}
+		var err error
+		switch at := r.Block + block.Index(w.Skip); {
+		case n > 0:
+			err = visit(Want{w.Run, w.Skip, n}, data[:int(n)*block.Size])
+		case bytes.HasPrefix(data, []byte(fillerText)):
+			n, err = 1, damaged(Want{w.Run, w.Skip, 1}, block.Wrap(block.Corrupt, ErrFiller, "block %d", at))
+		default:
+			n, err = 1, damaged(Want{w.Run, w.Skip, 1}, block.Errorf(block.Corrupt, "block %d fails its checksum", at))
+		}
+		if err != nil {
+			return err
+		}
+		w.Skip, w.Count, data = w.Skip+n, w.Count-n, data[int(n)*block.Size:]
+	}
+	return nil
+}
+
+// chunk expands a chunk's stored bytes. The checksums of its blocks cover all of an uncompressed
+// chunk, and locate damage more precisely than its own.
+func (p *Pack) chunk(c *chunk, stored []byte) ([]byte, error) {
+	if !c.compressed {
 		return stored, nil
 	}
+	n := block.ByteCount(c.blocks) * block.Size
 	b, err := p.expand(stored, c.sum, n)
 	if err == nil && block.ByteCount(len(b)) != n {
 		err = block.Errorf(block.Corrupt, "%d blocks of the pack have %d bytes", c.blocks, len(b))
 	}
 	return b, err
+}
+
+// ErrFiller is the cause of a read error for a block that Filler replaced.
+var ErrFiller = errors.New("it was already damaged when the backup was compacted")
+
+const fillerText = "SXT LOST BLOCK\n"
+
+// Filler returns a block that takes the place of a damaged one, and does not match its checksum.
+// Reads of that version then keep failing, also in older programs (K39).
+func Filler(sum block.Sum) []byte {
+	b := make([]byte, block.Size)
+	if copy(b, fillerText); block.Checksum(b) == sum {
+		b[block.Size-1] = 1
+	}
+	return b
 }

@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -215,7 +216,70 @@ func (i *Info) encode() ([]byte, error) {
 	return b, nil
 }
 
+// momentsField is the number of Info.moments in info.proto.
+const momentsField = 7
+
+// splitMoments passes the restore points of an encoded Info to visit, one at a time, and returns
+// the other fields. A run can have half a million points. If visit is nil, they are not decoded.
+func splitMoments(b []byte, visit func(Moment)) (rest []byte, err error) {
+	var x packpb.Moment
+	for len(b) > 0 {
+		field, typ, n := protowire.ConsumeField(b)
+		if n < 0 {
+			return nil, block.Wrap(block.Corrupt, protowire.ParseError(n), "decoding the pack's info")
+		}
+		if field != momentsField || typ != protowire.BytesType {
+			rest = append(rest, b[:n]...)
+		} else if visit != nil {
+			_, _, tag := protowire.ConsumeTag(b)
+			encoded, _ := protowire.ConsumeBytes(b[tag:])
+			if err := proto.Unmarshal(encoded, &x); err != nil {
+				return nil, block.Wrap(block.Corrupt, err, "decoding a restore point")
+			}
+			m, err := momentFrom(&x)
+			if err != nil {
+				return nil, err
+			}
+			visit(m)
+		}
+		b = b[n:]
+	}
+	return rest, nil
+}
+
+func momentFrom(x *packpb.Moment) (Moment, error) {
+	m := Moment{
+		Number: MomentNumber(x.GetNumber()), Time: time.Unix(0, x.GetUnixNano()), LSN: block.LSN(x.GetLsn()),
+		Size: block.ByteCount(x.GetVolumeSize()), Lacks: x.GetLacks(), Clock: fromNano(x.GetClockUnixNano()),
+	}
+	for _, g := range x.GetUnreachable() {
+		m.Unreachable = append(m.Unreachable, block.PGIndex(g))
+	}
+	if x.GetOrigin() != nil {
+		o, ok := originFrom(x.GetOrigin())
+		if !ok {
+			return m, block.Errorf(block.Corrupt, "restore point %d has an invalid origin", m.Number)
+		}
+		m.Origin = &o
+	}
+	return m, nil
+}
+
 func decodeInfo(b []byte) (*Info, error) {
+	var moments []Moment
+	i, err := scanInfo(b, func(m Moment) { moments = append(moments, m) })
+	if err == nil {
+		i.Moments = moments
+	}
+	return i, err
+}
+
+// scanInfo decodes an Info whose restore points go to visit instead of Info.Moments.
+func scanInfo(b []byte, visit func(Moment)) (*Info, error) {
+	b, err := splitMoments(b, visit)
+	if err != nil {
+		return nil, err
+	}
 	var m packpb.Info
 	if err := proto.Unmarshal(b, &m); err != nil {
 		return nil, block.Wrap(block.Corrupt, err, "what the pack tells of itself")
@@ -231,23 +295,6 @@ func decodeInfo(b []byte) (*Info, error) {
 	}
 	if i.GroupSize < block.MinPGSize || i.GroupSize > block.MaxPGSize {
 		return nil, block.Errorf(block.Corrupt, "the pack tells of groups of %d bytes", i.GroupSize)
-	}
-	for _, x := range m.GetMoments() {
-		at := Moment{
-			Number: MomentNumber(x.GetNumber()), Time: time.Unix(0, x.GetUnixNano()), LSN: block.LSN(x.GetLsn()),
-			Size: block.ByteCount(x.GetVolumeSize()), Lacks: x.GetLacks(), Clock: fromNano(x.GetClockUnixNano()),
-		}
-		for _, g := range x.GetUnreachable() {
-			at.Unreachable = append(at.Unreachable, block.PGIndex(g))
-		}
-		if x.GetOrigin() != nil {
-			o, ok := originFrom(x.GetOrigin())
-			if !ok {
-				return nil, block.Errorf(block.Corrupt, "moment %d does not tell which volume it was made from", at.Number)
-			}
-			at.Origin = &o
-		}
-		i.Moments = append(i.Moments, at)
 	}
 	i.Positions = positionsFrom(m.GetPositions())
 	for n, x := range m.GetParts() {

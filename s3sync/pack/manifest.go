@@ -3,6 +3,7 @@ package pack
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -45,6 +46,9 @@ type Merged struct {
 	First, Last MomentNumber
 	Files       []File
 	Points      *Points // nil if an older program wrote the manifest
+	// Written is when the run was made, and Measured when expiry last measured how much a rewrite
+	// would free (K36). Each is zero if unknown.
+	Written, Measured time.Time
 }
 
 // Points summarizes the complete restore points that a run keeps.
@@ -55,6 +59,43 @@ type Points struct {
 	MinTime, MaxTime    time.Time // the range of Moment.Taken
 	Origins             []Origin  // distinct
 	FirstEpoch          block.VolumeEpoch
+}
+
+// Add includes the next restore point in the summary, if it is complete.
+func (p *Points) Add(m Moment) {
+	if m.Lacks != "" {
+		return
+	}
+	taken := m.Taken()
+	if p.Count == 0 {
+		p.First, p.FirstTime, p.FirstEpoch, p.MinTime, p.MaxTime = m.Number, m.Time, m.LSN.Epoch(), taken, taken
+	}
+	p.Count++
+	p.Last, p.LastTime = m.Number, m.Time
+	if taken.Before(p.MinTime) {
+		p.MinTime = taken
+	}
+	if taken.After(p.MaxTime) {
+		p.MaxTime = taken
+	}
+	if o := m.Origin; o != nil && !slices.ContainsFunc(p.Origins, func(x Origin) bool { return x.Volume == o.Volume && x.Moment == o.Moment }) {
+		p.Origins = append(p.Origins, *o)
+	}
+}
+
+// toSeconds encodes an optional time. The zero time becomes 0.
+func toSeconds(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.Unix()
+}
+
+func fromSeconds(n int64) time.Time {
+	if n == 0 {
+		return time.Time{}
+	}
+	return time.Unix(n, 0)
 }
 
 func (p *Points) toPB() *packpb.Points {
@@ -120,6 +161,7 @@ func (m *Manifest) Encode() ([]byte, error) {
 	}
 	for _, r := range m.Runs {
 		x := &packpb.Run{Level: uint32(r.Level), First: uint64(r.First), Last: uint64(r.Last), Points: r.Points.toPB()}
+		x.Written, x.Measured = toSeconds(r.Written), toSeconds(r.Measured)
 		for _, f := range r.Files {
 			x.Files = append(x.Files, &packpb.File{Name: f.Name.toPB(), Size: uint64(f.Size), FirstGroup: uint32(f.FirstGroup), LastGroup: uint32(f.LastGroup)})
 		}
@@ -135,7 +177,7 @@ func (m *Manifest) Encode() ([]byte, error) {
 	if err != nil {
 		return nil, block.Wrap(block.Invalid, err, "encoding a manifest")
 	}
-	z, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
+	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(1<<16))
 	if err != nil {
 		return nil, block.Wrap(block.Invalid, err, "compressing a manifest")
 	}
@@ -184,6 +226,7 @@ func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 	}
 	for _, x := range p.GetRuns() {
 		r := Merged{Level: int(x.GetLevel()), First: MomentNumber(x.GetFirst()), Last: MomentNumber(x.GetLast())}
+		r.Written, r.Measured = fromSeconds(x.GetWritten()), fromSeconds(x.GetMeasured())
 		for _, f := range x.GetFiles() {
 			r.Files = append(r.Files, File{
 				Name: nameFrom(f.GetName()), Size: block.ByteCount(f.GetSize()),

@@ -1,7 +1,9 @@
 package pack
 
 import (
+	"cmp"
 	"encoding/binary"
+	"slices"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -37,6 +39,16 @@ func NewReader() *Reader {
 // Open reads what a pack of that size tells of itself. Error kinds: those of fetch; Corrupt;
 // Version: a newer build has written it.
 func (r *Reader) Open(size block.ByteCount, fetch Fetch) (*Pack, error) {
+	return r.open(size, fetch, decodeInfo)
+}
+
+// Scan is Open, but passes the restore points to visit in order and leaves Moments empty. visit
+// may be nil.
+func (r *Reader) Scan(size block.ByteCount, fetch Fetch, visit func(Moment)) (*Pack, error) {
+	return r.open(size, fetch, func(b []byte) (*Info, error) { return scanInfo(b, visit) })
+}
+
+func (r *Reader) open(size block.ByteCount, fetch Fetch, decode func([]byte) (*Info, error)) (*Pack, error) {
 	if size < headerBytes+TrailerBytes {
 		return nil, block.Errorf(block.Corrupt, "an object of %d bytes is no pack", size)
 	}
@@ -71,7 +83,7 @@ func (r *Reader) Open(size block.ByteCount, fetch Fetch) (*Pack, error) {
 		return nil, err
 	}
 	p.Digest = digestOf(b)
-	p.Info, err = decodeInfo(b)
+	p.Info, err = decode(b)
 	return p, err
 }
 
@@ -88,11 +100,14 @@ func (p *Pack) expand(stored []byte, sum block.Sum, n block.ByteCount) ([]byte, 
 }
 
 // Table reads what the pack has of a group; nil: nothing has changed there.
-func (p *Pack) Table(part *Part) (*Table, error) {
+func (p *Pack) Table(part *Part) (*Table, error) { return p.TableFrom(part, p.fetch) }
+
+// TableFrom is Table with another way to read the object.
+func (p *Pack) TableFrom(part *Part, fetch Fetch) (*Table, error) {
 	if part.table.length == 0 {
 		return nil, nil
 	}
-	stored, err := p.fetch(part.table.offset, part.table.length)
+	stored, err := fetch(part.table.offset, part.table.length)
 	if err != nil {
 		return nil, err
 	}
@@ -101,4 +116,13 @@ func (p *Pack) Table(part *Part) (*Table, error) {
 		return nil, err
 	}
 	return decodeTable(b, p.firstMoment, uint64(p.GroupSize/block.Size))
+}
+
+// Part returns the pack's part of a group, or nil if it has none.
+func (p *Pack) Part(g block.PGIndex) *Part {
+	i, found := slices.BinarySearchFunc(p.Parts, g, func(x Part, g block.PGIndex) int { return cmp.Compare(x.Group, g) })
+	if !found {
+		return nil
+	}
+	return &p.Parts[i]
 }

@@ -769,8 +769,10 @@ type Run struct {
 	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
 	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"` // moments
 	Last          uint64                 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	Files         []*File                `protobuf:"bytes,4,rep,name=files,proto3" json:"files,omitempty"`   // by group; the first one has the moments
-	Points        *Points                `protobuf:"bytes,5,opt,name=points,proto3" json:"points,omitempty"` // absent if an older program wrote the manifest
+	Files         []*File                `protobuf:"bytes,4,rep,name=files,proto3" json:"files,omitempty"`        // by group; the first one has the moments
+	Points        *Points                `protobuf:"bytes,5,opt,name=points,proto3" json:"points,omitempty"`      // absent if an older program wrote the manifest
+	Written       int64                  `protobuf:"varint,6,opt,name=written,proto3" json:"written,omitempty"`   // Unix time, by the committed date; 0 if unknown
+	Measured      int64                  `protobuf:"varint,7,opt,name=measured,proto3" json:"measured,omitempty"` // likewise: when expiry last measured what a rewrite would free
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -838,6 +840,20 @@ func (x *Run) GetPoints() *Points {
 		return x.Points
 	}
 	return nil
+}
+
+func (x *Run) GetWritten() int64 {
+	if x != nil {
+		return x.Written
+	}
+	return 0
+}
+
+func (x *Run) GetMeasured() int64 {
+	if x != nil {
+		return x.Measured
+	}
+	return 0
 }
 
 // Points summarizes the complete restore points that a run keeps.
@@ -1154,13 +1170,15 @@ const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"\x04gaps\x18\f \x03(\v2\x14.sextant.pack.v1.GapR\x04gaps\"3\n" +
 	"\x03Gap\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x16\n" +
-	"\x06before\x18\x02 \x01(\x04R\x06before\"\xa3\x01\n" +
+	"\x06before\x18\x02 \x01(\x04R\x06before\"\xd9\x01\n" +
 	"\x03Run\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\x04R\x04last\x12+\n" +
 	"\x05files\x18\x04 \x03(\v2\x15.sextant.pack.v1.FileR\x05files\x12/\n" +
-	"\x06points\x18\x05 \x01(\v2\x17.sextant.pack.v1.PointsR\x06points\"\xb2\x02\n" +
+	"\x06points\x18\x05 \x01(\v2\x17.sextant.pack.v1.PointsR\x06points\x12\x18\n" +
+	"\awritten\x18\x06 \x01(\x03R\awritten\x12\x1a\n" +
+	"\bmeasured\x18\a \x01(\x03R\bmeasured\"\xb2\x02\n" +
 	"\x06Points\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
