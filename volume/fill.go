@@ -104,7 +104,7 @@ func (o *origin) end() {
 	}
 }
 
-// fillTouched brings over what clients read.
+// fillTouched fills the units that clients have read.
 func (o *origin) fillTouched(room *semaphore.Weighted) {
 	last := unit{pg: ^block.PGIndex(0)}
 	for {
@@ -116,7 +116,7 @@ func (o *origin) fillTouched(room *semaphore.Weighted) {
 		case u := <-o.touched:
 			if u != last {
 				last = u
-				o.start(o.v.ctx, room, u, func(error) {}) // else it comes in its turn
+				o.start(o.v.ctx, room, u, true, func(error) {}) // else it comes in its turn
 			}
 		}
 	}
@@ -187,7 +187,7 @@ func (o *origin) bringGroup(ctx context.Context, room *semaphore.Weighted, g blo
 			}
 			next.first = u.first + block.Index(unitBlocks)
 			open++
-			o.start(ctx, room, u, func(err error) { told <- err })
+			o.start(ctx, room, u, false, func(err error) { told <- err })
 		}
 	}
 	for open > 0 {
@@ -250,7 +250,7 @@ func (filler) HungUp() bool     { return false }
 func (filler) Cut() bool        { return false }
 
 // start brings a unit over, when there is room.
-func (o *origin) start(ctx context.Context, room *semaphore.Weighted, u unit, done func(error)) {
+func (o *origin) start(ctx context.Context, room *semaphore.Weighted, u unit, touched bool, done func(error)) {
 	if o.v.crowded.Load() {
 		done(errCrowded)
 		return
@@ -263,7 +263,7 @@ func (o *origin) start(ctx context.Context, room *semaphore.Weighted, u unit, do
 		done(err)
 		return
 	}
-	o.run(func(ctx context.Context) error { return o.bring(ctx, u) }, func(_ *outbox, err error) {
+	o.run(func(ctx context.Context) error { return o.bring(ctx, u, touched) }, func(_ *outbox, err error) {
 		room.Release(weight)
 		done(err)
 	})
@@ -275,8 +275,22 @@ func (o *origin) busy() bool {
 	return o.reads.Swap(reads) != reads || o.v.pending.used.Load() > 0
 }
 
-// bring brings a unit over.
-func (o *origin) bring(ctx context.Context, u unit) error {
+// fetch reads a unit from the origin, and returns which of the blocks in has it read. Of a unit that a
+// client touched it reads only what that client's read left in the cache. The rest may be scattered
+// over hundreds of packs, and is much cheaper to fetch in its turn (K42).
+func (o *origin) fetch(ctx context.Context, u unit, touched bool, has []Stretch, to []byte) ([]Stretch, error) {
+	from, ok := o.from.(bulkOrigin)
+	switch {
+	case !ok:
+		return has, o.from.Read(ctx, u.pg, u.first, to)
+	case touched:
+		return from.ReadCached(ctx, u.pg, u.first, to)
+	}
+	return has, from.Fill(ctx, u.pg, u.first, to)
+}
+
+// bring copies a unit from the origin to the volume.
+func (o *origin) bring(ctx context.Context, u unit, touched bool) error {
 	n := min(unitBlocks, block.Count(o.v.info.Geometry.PGSize/block.Size)-block.Count(u.first))
 	has, err := o.from.Data(ctx, u.pg, u.first, n)
 	if err != nil || len(has) == 0 {
@@ -285,7 +299,7 @@ func (o *origin) bring(ctx context.Context, u unit) error {
 	n = block.Count(has[len(has)-1].end() - u.first)
 	buf := slab.Get(int(n) * block.Size)
 	defer buf.Release()
-	if err := o.from.Read(ctx, u.pg, u.first, buf.Bytes()); err != nil {
+	if has, err = o.fetch(ctx, u, touched, has, buf.Bytes()); err != nil || len(has) == 0 {
 		return err
 	}
 	seals := o.v.sealing.seal(u.pg, u.first, buf.Bytes())

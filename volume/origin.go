@@ -31,6 +31,14 @@ type Origin interface {
 	Close()
 }
 
+// bulkOrigin is an Origin that can serve filling more cheaply than a client's read (K42).
+type bulkOrigin interface {
+	// Fill is Read at a lower priority, for blocks that are read once and in order.
+	Fill(ctx context.Context, g block.PGIndex, first block.Index, to []byte) error
+	// ReadCached reads those blocks that need no request, and returns them in order.
+	ReadCached(ctx context.Context, g block.PGIndex, first block.Index, to []byte) ([]Stretch, error)
+}
+
 // Stretch is neighbouring blocks of a group.
 type Stretch struct {
 	Block block.Index
@@ -116,7 +124,7 @@ func (o *origin) away(err error) error {
 // read reads blocks of a group that is not placed.
 func (o *origin) read(g block.PGIndex, first block.Index, to []byte, done func(b *outbox, err error)) {
 	o.run(func(ctx context.Context) error {
-		o.touch(g, first)
+		defer o.touch(g, first)
 		return o.away(o.from.Read(ctx, g, first, to))
 	}, done)
 }
@@ -168,11 +176,11 @@ func (t *through) pieceDone(b *outbox, err error) {
 	}
 	t.run(func(ctx context.Context) error {
 		for _, s := range t.lacks {
-			t.touch(t.pg, s.Block)
 			at := int(s.Block-t.first) * block.Size
 			if err := t.from.Read(ctx, t.pg, s.Block, t.to[at:at+int(s.Count)*block.Size]); err != nil {
 				return t.away(err)
 			}
+			t.touch(t.pg, s.Block)
 		}
 		return nil
 	}, t.owner.pieceDone)

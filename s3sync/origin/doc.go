@@ -1,9 +1,10 @@
-// Package origin gives a volume the data of the moment that it was made from, out of the backup, as long
-// as the volume lacks some of it.
+// Package origin serves a restored or cloned volume the blocks that it does not have yet, from the
+// restore point that it was made from.
 //
-//	volume ──a few blocks──▶ unit, kept a while ──▶ view.Index of the group ──▶ packs in the store
+//	volume ──blocks──▶ view.Index of the group ──chunks──▶ bulk cache ──▶ packs in the store
 //
-// Each thing is read once, for all who want it. Who wants it may give up; the reading goes on.
+// The history, each group's index and each chunk are fetched once for all concurrent readers. A reader
+// may give up; the fetch continues.
 //
-// Goroutines: one for each thing that is being read. Close ends them.
+// Goroutines: one per read in progress. Close ends them.
 package origin

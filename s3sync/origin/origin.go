@@ -1,12 +1,15 @@
 package origin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -16,11 +19,7 @@ import (
 )
 
 const (
-	// unitBlocks are read together.
-	unitBlocks = block.MaxRecordBlocks
-	// unitsKept and piecesKept bound the memory: 64 MiB of data, and some 100 bytes for each piece of
-	// the groups that were read last.
-	unitsKept  = 256
+	// piecesKept bounds the indexes of the groups that were read last, at about 100 bytes a piece.
 	piecesKept = 1 << 20
 	// patience is how long a request is repeated: longer than anybody waits (B5).
 	patience = 2 * time.Minute
@@ -33,6 +32,8 @@ type Config struct {
 	Unlock view.Unlock // for encrypted volumes
 	Clock  clock.Clock
 	Logger *slog.Logger
+	// Bulk is the gateway's budget for bulk reads. If it is nil, the origin has its own.
+	Bulk *bulk.Reader
 }
 
 // Origin is a moment of the backup, as package volume wants it.
@@ -44,21 +45,15 @@ type Origin struct {
 	tasks  sync.WaitGroup
 	views  *cache[struct{}, *view.View]
 	groups *cache[block.PGIndex, *view.Index]
-	units  *cache[unit, []byte]
-}
-
-type unit struct {
-	group block.PGIndex
-	first block.Index
+	scope  *bulk.Scope
 }
 
 // New makes one. It asks nothing of the store yet.
 func New(cfg Config, of metadata.Origin) *Origin {
-	o := &Origin{cfg: cfg, of: of}
+	o := &Origin{cfg: cfg, of: of, scope: cfg.Bulk.Scope()}
 	o.ctx, o.cancel = context.WithCancel(context.Background())
 	o.views = newCache[struct{}](&o.tasks, 1, func(*view.View) int { return 1 })
 	o.groups = newCache[block.PGIndex](&o.tasks, piecesKept, (*view.Index).Pieces)
-	o.units = newCache[unit](&o.tasks, unitsKept, func([]byte) int { return 1 })
 	return o
 }
 
@@ -66,6 +61,7 @@ func New(cfg Config, of metadata.Origin) *Origin {
 func (o *Origin) Close() {
 	o.cancel()
 	o.tasks.Wait()
+	o.scope.Release()
 }
 
 func (o *Origin) view(ctx context.Context) (*view.View, error) {
@@ -76,11 +72,15 @@ func (o *Origin) view(ctx context.Context) (*view.View, error) {
 		}
 		began := o.cfg.Clock.Now()
 		s = objstore.Patient(s, o.cfg.Clock, patience, nil)
-		h, err := view.Read(o.ctx, view.Volume{Store: s, Cluster: o.of.Cluster, ID: o.of.Volume, Keys: view.NewKeys(o.ctx, o.cfg.Unlock)})
+		h, err := view.NewPacksIn(o.scope).Open(o.ctx, view.Volume{Store: s, Cluster: o.of.Cluster, ID: o.of.Volume, Keys: view.NewKeys(o.ctx, o.cfg.Unlock)})
 		if err != nil {
 			return nil, err
 		}
-		m, err := h.Numbered(o.of.Moment)
+		at := o.of.Time
+		if !at.After(time.Unix(0, 0)) { // how an absent time is decoded
+			at = time.Time{}
+		}
+		m, err := h.Resolve(o.of.Moment, at, o.of.LSN)
 		if err != nil {
 			return nil, err
 		}
@@ -97,8 +97,8 @@ func (o *Origin) index(ctx context.Context, g block.PGIndex) (*view.Index, error
 	return o.groups.get(ctx, g, func() (*view.Index, error) { return v.Index(g) })
 }
 
-// again does something once more if a pack is gone that it needs: a merge has replaced it, and what is
-// there now tells by which ones (K14).
+// again repeats an operation once if a pack is missing, after reading the history again: a compaction
+// may have replaced the pack (K14).
 func (o *Origin) again(do func() error) error {
 	err := do()
 	if !errors.Is(err, block.NotFound) || o.ctx.Err() != nil {
@@ -106,6 +106,7 @@ func (o *Origin) again(do func() error) error {
 	}
 	o.views.forget()
 	o.groups.forget()
+	o.scope.Release()
 	return do()
 }
 
@@ -131,25 +132,56 @@ func (o *Origin) Data(ctx context.Context, g block.PGIndex, first block.Index, n
 	return all, nil
 }
 
-// Read reads whole blocks.
+// Read reads whole blocks for a client, ahead of all bulk reads (K42).
 func (o *Origin) Read(ctx context.Context, g block.PGIndex, first block.Index, to []byte) error {
-	for len(to) > 0 {
-		u := unit{g, first - first%block.Index(unitBlocks)}
-		data, err := o.units.get(ctx, u, func() ([]byte, error) {
-			data := make([]byte, int(unitBlocks)*block.Size)
-			return data, o.again(func() error {
-				x, err := o.index(o.ctx, g)
-				if err != nil {
-					return err
-				}
-				return x.Read(u.first, data)
-			})
-		})
-		if err != nil {
-			return err
-		}
-		n := copy(to, data[int(first-u.first)*block.Size:])
-		to, first = to[n:], first+block.Index(n/block.Size)
+	return o.read(ctx, g, to, func(x *view.Index, buf []byte) error { return x.Read(first, buf) })
+}
+
+// Fill is Read for filling the volume: it reads in bulk, and expects each block to be read once.
+func (o *Origin) Fill(ctx context.Context, g block.PGIndex, first block.Index, to []byte) error {
+	return o.read(ctx, g, to, func(x *view.Index, buf []byte) error { return x.Fill(first, buf) })
+}
+
+// ReadCached reads those blocks of a range that need no request, and returns them in order. It leaves
+// the other blocks undefined.
+func (o *Origin) ReadCached(ctx context.Context, g block.PGIndex, first block.Index, to []byte) (read []volume.Stretch, err error) {
+	x, err := o.index(ctx, g)
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	var all []volume.Stretch
+	x.ReadCached(first, to, func(first block.Index, n block.Count) { all = append(all, volume.Stretch{Block: first, Count: n}) })
+	slices.SortFunc(all, func(a, b volume.Stretch) int { return cmp.Compare(a.Block, b.Block) })
+	for _, s := range all {
+		if k := len(read) - 1; k >= 0 && read[k].Block+block.Index(read[k].Count) == s.Block {
+			read[k].Count += s.Count
+		} else {
+			read = append(read, s)
+		}
+	}
+	return read, nil
+}
+
+// read runs a read in its own goroutine and buffer. The caller can give up while the requests go on,
+// because other reads may be waiting for the same chunks.
+func (o *Origin) read(ctx context.Context, g block.PGIndex, to []byte, read func(x *view.Index, buf []byte) error) error {
+	buf, done := make([]byte, len(to)), make(chan error, 1)
+	o.tasks.Go(func() {
+		done <- o.again(func() error {
+			x, err := o.index(o.ctx, g)
+			if err != nil {
+				return err
+			}
+			return read(x, buf)
+		})
+	})
+	select {
+	case err := <-done:
+		if err == nil {
+			copy(to, buf)
+		}
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }

@@ -1,199 +1,227 @@
 package view
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// atOnce is how many requests are on their way to a store at a time.
-const atOnce = 32
+const (
+	// atOnce is the number of small requests that one operation has in progress.
+	atOnce = 32
+	// runsAtOnce is the number of runs whose restore points are read in parallel.
+	runsAtOnce = 4
+)
 
 // History is what a store has of a volume.
 type History struct {
+	ctx      context.Context //nolint:containedctx // packs are read later, by methods without a context
 	volume   Volume
 	packs    *Packs
-	manifest *pack.Manifest // nil: nothing was merged
-	layers   []*layer       // the oldest first
-	lost     Fault          // ends the history; the zero Fault: nothing is lost
-	below    func(pack.Origin) (*View, error)
-	parents  func() []parent
+	depth    int            // how many histories lie above this one
+	manifest *pack.Manifest // nil if nothing was compacted
+	layers   []*layer       // oldest first
+	lost     Fault          // ends the history, if its Err is set
+	fallback Fault
+	name     string
+	keys     []byte
+	parents  *memo[[]parent]
 }
 
-// layer is all that has changed between two moments: a gateway's pack, or the packs of a merge.
+// layer holds the changes between two restore points: a log pack, or the packs of a run.
 type layer struct {
-	moments []pack.Moment
-	groups  block.ByteCount // the size of groups
+	run     *pack.Merged // nil for a log pack
+	points  pack.Points
+	loaded  bool          // moments is set
+	moments []pack.Moment // includes incomplete ones
+	groups  block.ByteCount
 	files   []*file
 }
 
-// file is a pack of a layer, opened when it is needed.
+// file is a pack of a layer. It is opened when it is needed.
 type file struct {
 	pack.File
-	key  objstore.Key
-	open func() (*pack.Pack, error)
+	history *History
+	folder  pack.Folder
+	object  bulk.Object
+	// full is set if the pack was opened with its restore points.
+	full bool
 }
 
-// Read finds a volume's history. Its packs are read with ctx, later, too. Error kind: NotFound:
-// the store has none.
+func (f *file) open() (*pack.Pack, error) {
+	h, l := f.history, Listed{f.Name, f.Size}
+	if f.full {
+		return h.packs.open(h.ctx, h.volume, f.folder, l)
+	}
+	return h.packs.openBare(h.ctx, h.volume, l)
+}
+
+// Read finds a volume's history and loads all its restore points, which takes about 100 MiB for a
+// busy week. Prefer Open. Packs are read with ctx, also later. Error kind: NotFound: the store has
+// no history of the volume.
 func Read(ctx context.Context, v Volume) (*History, error) { return NewPacks().Read(ctx, v) }
+
+// Open is like Read, but leaves the restore points of runs in the store. Each lookup then reads those
+// of one run, and keeps none (K40).
+func Open(ctx context.Context, v Volume) (*History, error) { return NewPacks().Open(ctx, v) }
 
 // MaxDepth is how many volumes may have been made one from the other.
 const MaxDepth = 16
 
-// anyGroup is the last group of packs of which it is not known which groups they have.
+// anyGroup is the last group of a pack whose groups are unknown until it is opened.
 const anyGroup = ^block.PGIndex(0)
 
-func (p *Packs) read(ctx context.Context, v Volume, depth int) (*History, error) {
+func (p *Packs) history(ctx context.Context, v Volume, depth int, load bool) (*History, error) {
 	if depth > MaxDepth {
 		return nil, block.Errorf(block.Corrupt, "more than %d volumes were made one from the other", MaxDepth)
 	}
-	h := &History{volume: v, packs: p}
-	h.below = func(o pack.Origin) (*View, error) {
-		other, err := p.read(ctx, Volume{Store: v.Store, Cluster: o.Cluster, ID: o.Volume, Keys: v.Keys}, depth+1)
-		if err != nil {
-			return nil, err
-		}
-		m, err := other.Numbered(o.Moment)
-		if err != nil {
-			return nil, err
-		}
-		return other.View(m)
-	}
-	h.parents = sync.OnceValue(h.findParents)
 	s, err := p.find(ctx, v)
 	if err != nil {
 		return nil, err
 	}
-	h.manifest = s.Manifest
-	if s.Manifest != nil {
-		for _, r := range s.Manifest.Runs {
-			l := &layer{groups: s.Manifest.GroupSize}
-			for _, f := range r.Files {
-				l.files = append(l.files, h.file(ctx, pack.Runs, f))
+	h := &History{ctx: ctx, volume: v, packs: p, depth: depth, manifest: s.Manifest, fallback: s.Fallback, parents: newMemo[[]parent]()}
+	if m := s.Manifest; m != nil {
+		h.name = m.VolumeName
+		for i := range m.Runs {
+			l := &layer{run: &m.Runs[i], groups: m.GroupSize}
+			for _, f := range l.run.Files {
+				l.files = append(l.files, h.file(pack.Runs, f))
 			}
+			l.files[0].full = load
 			h.layers = append(h.layers, l)
 		}
 	}
 	for _, l := range s.Log {
-		f := pack.File{Name: l.Name, Size: l.Size, LastGroup: anyGroup}
-		h.layers = append(h.layers, &layer{files: []*file{h.file(ctx, pack.Log, f)}})
+		h.layers = append(h.layers, &layer{files: []*file{h.file(pack.Log, pack.File{Name: l.Name, Size: l.Size, LastGroup: anyGroup})}})
 	}
-	if s.Lost != (pack.Name{}) {
-		h.lost = Fault{Key: s.Lost.Key(v.Cluster, v.ID, pack.Log), Err: block.Errorf(block.NotFound, "it is gone, or cannot be read")}
-	}
-	if len(h.layers) == 0 && h.lost.Err == nil {
-		return nil, block.Errorf(block.NotFound, "%s has nothing of volume %v", v.Store, v.ID)
+	if h.lost = v.lostFault(s.Lost); len(h.layers) == 0 && h.lost.Err == nil {
+		return nil, cmp.Or(s.Fallback.Err, block.Errorf(block.NotFound, "%s has nothing of volume %v", v.Store, v.ID))
 	}
 	return h, h.openLayers()
 }
 
-// openLayers reads the moments of each layer. Those from one on that cannot be read are left out.
+// lostFault describes State.Lost.
+func (v Volume) lostFault(lost pack.Name) Fault {
+	if lost == (pack.Name{}) {
+		return Fault{}
+	}
+	return Fault{Key: lost.Key(v.Cluster, v.ID, pack.Log), Err: block.Errorf(block.NotFound, "it is gone, or cannot be read")}
+}
+
+func (h *History) file(folder pack.Folder, f pack.File) *file {
+	v := h.volume
+	return &file{
+		File: f, history: h, folder: folder, full: folder == pack.Log,
+		object: h.packs.scope.Object(v.Store, f.Name.Key(v.Cluster, v.ID, folder), f.Size),
+	}
+}
+
+// below returns the view of an origin.
+func (h *History) below(o pack.Origin) (*View, error) {
+	v := h.volume
+	other, err := h.packs.history(h.ctx, Volume{Store: v.Store, Cluster: o.Cluster, ID: o.Volume, Keys: v.Keys}, h.depth+1, false)
+	if err != nil {
+		return nil, err
+	}
+	m, err := other.Resolve(o.Moment, o.Time, o.LSN)
+	if err != nil {
+		return nil, err
+	}
+	return other.view(other.layerOf(m.Number), m)
+}
+
+// openLayers summarizes each layer, and cuts the history off before the first unreadable one.
 func (h *History) openLayers() error {
-	var tasks errgroup.Group // without a context of its own: the packs are read with ctx later, too
+	var tasks errgroup.Group
 	tasks.SetLimit(atOnce)
-	bad := make([]error, len(h.layers))
+	runs := make(chan struct{}, runsAtOnce)
+	errs := make([]error, len(h.layers))
 	for i, l := range h.layers {
 		tasks.Go(func() error {
-			p, err := l.files[0].open()
-			switch {
-			case Unreadable(err):
-				bad[i] = err
-				return nil
-			case err != nil:
-				return err
+			if l.run != nil && l.run.Points == nil && !l.files[0].full {
+				runs <- struct{}{}
+				defer func() { <-runs }()
 			}
-			l.moments, l.groups = p.Moments, p.GroupSize
+			errs[i] = h.openLayer(l)
 			return nil
 		})
 	}
-	err := tasks.Wait()
-	if i := slices.IndexFunc(bad, func(err error) bool { return err != nil }); i >= 0 && err == nil {
-		h.lost = Fault{Key: h.layers[i].files[0].key, Err: bad[i]}
-		h.layers = h.layers[:i]
+	_ = tasks.Wait() // the errors are in errs
+	for i, err := range errs {
+		if Unreadable(err) {
+			h.lost, h.layers = Fault{Key: h.layers[i].files[0].object.Key(), Err: err}, h.layers[:i]
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if len(h.layers) == 0 {
+		return nil
+	}
+	last, err := h.layers[len(h.layers)-1].files[0].open()
+	if err == nil {
+		h.name, h.keys = last.VolumeName, last.Keys
 	}
 	return err
 }
 
-// Lost is an object that is gone or damaged, and with it all that was written after the last moment; Err is
-// nil if there is none.
+func (h *History) openLayer(l *layer) (err error) {
+	f := l.files[0]
+	if !f.full {
+		if l.points, err = h.packs.summarize(h.ctx, h.volume, l.run); err == nil && l.run.Points != nil {
+			_, err = f.object.Direct(h.ctx)(f.Size-1, 1) // it exists, and is not truncated
+		}
+		return err
+	}
+	p, err := f.open()
+	if err != nil {
+		return err
+	}
+	l.moments, l.loaded, l.groups = p.Moments, true, p.GroupSize
+	for _, m := range p.Moments {
+		l.points.Add(m)
+	}
+	return nil
+}
+
+// Lost returns a missing or damaged object that makes everything after the last restore point
+// unreadable. Its Err is nil if there is none.
 func (h *History) Lost() Fault { return h.lost }
 
-// LostAfter reports whether the store had lost what was written after a moment, up to the next one, before it
-// went on.
+// Fallback returns the newest manifest if it is unreadable, so that the history was read from an
+// older one. Its Err is nil otherwise. Such a history must not justify a deletion (K40).
+func (h *History) Fallback() Fault { return h.fallback }
+
+// LostAfter reports whether the writes between restore point m and the time at were lost, although
+// the history continues after them.
 func (h *History) LostAfter(m pack.Moment, at time.Time) bool {
 	return h.manifest != nil && slices.ContainsFunc(h.manifest.Lost, func(from time.Time) bool {
 		return !m.Time.After(from) && at.After(from)
 	})
 }
 
-func (h *History) file(ctx context.Context, folder pack.Folder, f pack.File) *file {
-	return &file{f, f.Name.Key(h.volume.Cluster, h.volume.ID, folder), sync.OnceValues(func() (*pack.Pack, error) {
-		return h.packs.open(ctx, h.volume, folder, Listed{f.Name, f.Size})
-	})}
-}
+// Name returns the volume's name as of its last pack.
+func (h *History) Name() string { return h.name }
 
-// Moments are the moments that can be restored, the oldest first.
-func (h *History) Moments() []pack.Moment {
-	var all []pack.Moment
+// Keys returns the wrapped keys in the last pack, or nil if the volume is not encrypted.
+func (h *History) Keys() []byte { return h.keys }
+
+// Origins returns the restore points of other volumes that this history needs, one per volume.
+func (h *History) Origins() (all []pack.Origin) {
 	for _, l := range h.layers {
-		for _, m := range l.moments {
-			if m.Lacks == "" {
-				all = append(all, m)
+		for _, o := range l.points.Origins {
+			if !slices.ContainsFunc(all, func(x pack.Origin) bool { return x.Volume == o.Volume }) {
+				all = append(all, o)
 			}
 		}
 	}
 	return all
-}
-
-// Name is what the volume was called last.
-func (h *History) Name() string {
-	if len(h.layers) == 0 {
-		return ""
-	}
-	p, err := h.layers[len(h.layers)-1].files[0].open()
-	if err != nil { // it was opened before
-		return ""
-	}
-	return p.VolumeName
-}
-
-// Keys are the wrapped keys of an encrypted volume, as its last pack has them; nil: it is not encrypted.
-func (h *History) Keys() []byte {
-	if len(h.layers) == 0 {
-		return nil
-	}
-	p, err := h.layers[len(h.layers)-1].files[0].open()
-	if err != nil { // it was opened before
-		return nil
-	}
-	return p.Keys
-}
-
-// ErrNone is why no moment is found: there is none that can be restored yet.
-var ErrNone = errors.New("no moment of the volume is complete yet")
-
-// At finds the last moment at or before t. Error kind: NotFound, naming the nearest that there
-// is.
-func (h *History) At(t time.Time) (pack.Moment, error) {
-	all := h.Moments()
-	if len(all) == 0 {
-		return pack.Moment{}, block.Wrap(block.NotFound, ErrNone, "volume %v", h.volume.ID)
-	}
-	i, found := slices.BinarySearchFunc(all, t, func(m pack.Moment, t time.Time) int { return m.Time.Compare(t) })
-	switch {
-	case found:
-		return all[i], nil
-	case i == 0:
-		return pack.Moment{}, block.Errorf(block.NotFound, "the history of volume %v begins at %s", h.volume.ID, all[0].Time.Format(time.RFC3339))
-	}
-	return all[i-1], nil
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Index tells where a view has the data of one group, so that any part of it can be read.
+// Index locates a view's data of one group, so that any part of it can be read.
 type Index struct {
 	group  block.PGIndex
 	opener *opener
-	pieces []piece
+	pieces []piece // sorted by first block
 }
 
-// piece is neighbouring blocks, and where they lie.
+// piece is consecutive blocks in one chunk.
 type piece struct {
 	first block.Index
+	live  block.Count // how many blocks of the chunk the view has
 	want  pack.Want
-	pack  *pack.Pack
-	table *pack.Table
+	table *table
 }
 
 func (p *piece) end() block.Index { return p.first + block.Index(p.want.Count) }
@@ -30,11 +30,16 @@ func (p *piece) end() block.Index { return p.first + block.Index(p.want.Count) }
 // Index reads the tables of a group. Error kinds: those of Group.
 func (v *View) Index(g block.PGIndex) (*Index, error) {
 	x := &Index{group: g, opener: &v.opener}
-	err := v.find(g, func(p *pack.Pack, t *pack.Table, wants []pack.Want) error {
-		for _, w := range wants {
-			x.pieces = append(x.pieces, piece{t.Runs[w.Run].Block + block.Index(w.Skip), w, p, t})
+	err := v.find(g, (*file).tableNow, func(t *table, wants []pack.Want) {
+		for _, chunk := range t.Spans(wants, 0) {
+			live := block.Count(0)
+			for _, w := range chunk.Wants {
+				live += w.Count
+			}
+			for _, w := range chunk.Wants {
+				x.pieces = append(x.pieces, piece{t.first(w), live, w, t})
+			}
 		}
-		return nil
 	})
 	slices.SortFunc(x.pieces, func(a, b piece) int { return cmp.Compare(a.first, b.first) })
 	return x, err
@@ -76,36 +81,87 @@ func (x *Index) within(first block.Index, n block.Count) []piece {
 	return x.pieces[from:until]
 }
 
-// Read reads whole blocks. Where there is no data they are zeroes. Error kinds: those of Group.
-func (x *Index) Read(first block.Index, to []byte) error {
-	clear(to)
-	end := first + block.Index(len(to)/block.Size)
-	wants := map[*pack.Table][]pack.Want{}
-	packs := map[*pack.Table]*pack.Pack{}
-	for _, p := range x.within(first, block.Count(end-first)) {
-		w := p.want
-		if p.first < first {
-			w.Skip, w.Count = w.Skip+block.Count(first-p.first), w.Count-block.Count(first-p.first)
-		}
-		if over := p.end(); over > end {
-			w.Count -= block.Count(over - end)
-		}
-		wants[p.table], packs[p.table] = append(wants[p.table], w), p.pack
+// chunkRead is the part of a read that one chunk serves.
+type chunkRead struct {
+	pack.Span
+	table *table
+	live  block.Count
+}
+
+// chunks splits a read of n blocks by chunk.
+func (x *Index) chunks(first block.Index, n block.Count) []chunkRead {
+	type chunk struct {
+		table  *table
+		offset block.ByteCount
 	}
+	var reads []chunkRead
+	at := map[chunk]int{}
+	end := first + block.Index(n)
+	for _, p := range x.within(first, n) {
+		from, until := max(p.first, first), min(p.end(), end)
+		w := pack.Want{Run: p.want.Run, Skip: p.want.Skip + block.Count(from-p.first), Count: block.Count(until - from)}
+		span := p.table.Spans([]pack.Want{w}, 0)[0]
+		if i, ok := at[chunk{p.table, span.Offset}]; ok {
+			reads[i].Wants = append(reads[i].Wants, w)
+			continue
+		}
+		at[chunk{p.table, span.Offset}] = len(reads)
+		reads = append(reads, chunkRead{span, p.table, p.live})
+	}
+	return reads
+}
+
+// decode copies the blocks of a chunk read into to, which begins with block first.
+func (x *Index) decode(c *chunkRead, stored []byte, first block.Index, to []byte) error {
+	t := c.table
+	return t.pack.Decode(t.Table, c.Span, stored, func(w pack.Want, data []byte) error {
+		at := to[int(t.first(w)-first)*block.Size:][:len(data)]
+		copy(at, data)
+		return x.opener.open(t.pack, x.group, t.Table, w, at)
+	}, func(_ pack.Want, why error) error {
+		t.file.object.Release() // the next attempt asks the store again
+		return why
+	})
+}
+
+func (x *Index) read(first block.Index, to []byte, fetch func(*chunkRead, *file) ([]byte, error)) error {
+	clear(to)
 	var tasks errgroup.Group
-	tasks.SetLimit(atOnce / 4)
-	for t, all := range wants {
+	tasks.SetLimit(atOnce)
+	for _, c := range x.chunks(first, block.Count(len(to)/block.Size)) {
 		tasks.Go(func() error {
-			err := packs[t].Data(t, all, func(w pack.Want, data []byte) error {
-				at := to[int(t.Runs[w.Run].Block+block.Index(w.Skip)-first)*block.Size:][:len(data)]
-				copy(at, data)
-				return x.opener.open(packs[t], x.group, t, w, at)
-			})
+			stored, err := fetch(&c, c.table.file)
+			if err == nil {
+				err = x.decode(&c, stored, first, to)
+			}
 			if err != nil {
-				return block.Wrap(block.KindOf(err), err, "pack %v", packs[t].Name)
+				return block.Wrap(block.KindOf(err), err, "pack %v", c.table.pack.Name)
 			}
 			return nil
 		})
 	}
 	return tasks.Wait()
+}
+
+// Read reads whole blocks for a waiting client. It fetches only the chunks that hold them, ahead of
+// bulk reads (K42). Blocks without data are zeroes. Error kinds: those of Group.
+func (x *Index) Read(first block.Index, to []byte) error {
+	return x.read(first, to, func(c *chunkRead, f *file) ([]byte, error) { return f.object.Urgent(f.history.ctx, c.Span) })
+}
+
+// Fill is Read as a bulk read, for a caller that reads each block once and in order.
+func (x *Index) Fill(first block.Index, to []byte) error {
+	return x.read(first, to, func(c *chunkRead, f *file) ([]byte, error) { return f.object.Fill(f.history.ctx, c.Span, c.live) })
+}
+
+// ReadCached reads the blocks whose chunks are cached, and passes their ranges to visit in no
+// particular order. It makes no request for data, and leaves other blocks undefined.
+func (x *Index) ReadCached(first block.Index, to []byte, visit func(first block.Index, n block.Count)) {
+	for _, c := range x.chunks(first, block.Count(len(to)/block.Size)) {
+		if stored, ok := c.table.file.object.Cached(c.Offset, c.Length); ok && x.decode(&c, stored, first, to) == nil {
+			for _, w := range c.Wants {
+				visit(c.table.first(w), w.Count)
+			}
+		}
+	}
 }

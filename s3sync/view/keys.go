@@ -3,7 +3,6 @@ package view
 import (
 	"context"
 	"errors"
-	"sync"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -21,10 +20,9 @@ type Keys struct {
 	ctx    context.Context //nolint:containedctx // that of what is read, later, too
 	unlock Unlock
 
-	mu struct {
-		sync.Mutex
-		ciphers map[wrapped]*seal.Cipher
-	}
+	// lock guards ciphers. It is a channel, because unlock may make requests or prompt the user.
+	lock    chan struct{}
+	ciphers map[wrapped]*seal.Cipher
 }
 
 // wrapped is what was unwrapped.
@@ -35,17 +33,15 @@ type wrapped struct {
 
 // NewKeys makes them. They are asked with ctx.
 func NewKeys(ctx context.Context, unlock Unlock) *Keys {
-	k := &Keys{ctx: ctx, unlock: unlock}
-	k.mu.ciphers = make(map[wrapped]*seal.Cipher)
-	return k
+	return &Keys{ctx: ctx, unlock: unlock, lock: make(chan struct{}, 1), ciphers: map[wrapped]*seal.Cipher{}}
 }
 
 // cipher is that of a volume, by its wrapped keys.
 func (k *Keys) cipher(i *pack.Info, keys []byte) (*seal.Cipher, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	k.lock <- struct{}{}
+	defer func() { <-k.lock }()
 	of := wrapped{i.Volume, string(keys)}
-	if c := k.mu.ciphers[of]; c != nil {
+	if c := k.ciphers[of]; c != nil {
 		return c, nil
 	}
 	data, err := k.unlock(k.ctx, i.Volume, i.VolumeName, keys)
@@ -54,7 +50,7 @@ func (k *Keys) cipher(i *pack.Info, keys []byte) (*seal.Cipher, error) {
 	}
 	c, err := seal.New(i.Volume, data...)
 	if err == nil {
-		k.mu.ciphers[of] = c
+		k.ciphers[of] = c
 	}
 	return c, err
 }

@@ -69,13 +69,7 @@ func (v Volume) Open(ctx context.Context, r *pack.Reader, f pack.Folder, l Liste
 	p, err := r.Open(l.Size, func(offset, length block.ByteCount) ([]byte, error) {
 		return v.Store.Get(ctx, key, offset, length)
 	})
-	if err != nil {
-		return nil, block.Wrap(block.KindOf(err), err, "pack %v in %s", l.Name, v.Store)
-	}
-	if p.Name != l.Name || p.Cluster != v.Cluster || p.Volume != v.ID {
-		return nil, block.Errorf(block.Corrupt, "%s says that it is pack %v of volume %v in cluster %v", key, p.Name, p.Volume, p.Cluster)
-	}
-	return p, nil
+	return v.checked(f, l.Name, p, err)
 }
 
 // source is a gateway, for as long as it had the volume.

@@ -178,25 +178,3 @@ func (h *History) Condemned() (bytes block.ByteCount, since time.Time) {
 	}
 	return bytes, since
 }
-
-// Origins are the moments of other volumes that moments of this one need, each volume's once.
-func (h *History) Origins() (all []pack.Origin) {
-	for _, l := range h.layers {
-		for _, m := range l.moments {
-			if o := m.Origin; o != nil && !slices.ContainsFunc(all, func(x pack.Origin) bool { return x.Volume == o.Volume }) {
-				all = append(all, *o)
-			}
-		}
-	}
-	return all
-}
-
-// Numbered is the moment with a number. Error kind: NotFound.
-func (h *History) Numbered(n pack.MomentNumber) (pack.Moment, error) {
-	all := h.Moments()
-	i := slices.IndexFunc(all, func(m pack.Moment) bool { return m.Number == n })
-	if i < 0 {
-		return pack.Moment{}, block.Errorf(block.NotFound, "%s has moment %d of volume %v no more", h.volume.Store, n, h.volume.ID)
-	}
-	return all[i], nil
-}

@@ -6,79 +6,151 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Packs are those that were opened while histories were read. An object never changes, so a history that is
-// read again costs requests only for what is new.
+// Packs caches the packs that were opened while histories were read. Objects never change, so reading
+// a history again costs requests only for what is new.
 type Packs struct {
 	reader *pack.Reader
+	scope  *bulk.Scope
+
 	mu     sync.Mutex
-	opened map[objstore.Key]*opened
+	opened map[openKey]*memo[*pack.Pack]
+	points map[objstore.Key]*memo[pack.Points] // of runs that have no summary in the manifest
 }
 
-// opened is a pack that was opened, or that somebody opens now.
-type opened struct {
-	mu   sync.Mutex
-	pack *pack.Pack // nil: it could not be read yet
+type openKey struct {
+	key  objstore.Key
+	bare bool // opened without its restore points
 }
 
-// NewPacks knows none yet.
+// memo holds a value that is computed once. Errors are not kept. Its lock is a channel, because the
+// computation makes requests.
+type memo[T any] struct {
+	lock  chan struct{}
+	value T
+	ok    bool
+}
+
+func newMemo[T any]() *memo[T] { return &memo[T]{lock: make(chan struct{}, 1)} }
+
+func (m *memo[T]) get(ctx context.Context, compute func() (T, error)) (value T, err error) {
+	select {
+	case m.lock <- struct{}{}:
+	case <-ctx.Done():
+		return value, ctx.Err()
+	}
+	defer func() { <-m.lock }()
+	if !m.ok {
+		m.value, err = compute()
+		m.ok = err == nil
+	}
+	return m.value, err
+}
+
+// memoFor returns the memo for a key, and adds it if necessary. mu guards all.
+func memoFor[K comparable, T any](mu *sync.Mutex, all map[K]*memo[T], key K) *memo[T] {
+	mu.Lock()
+	defer mu.Unlock()
+	if all[key] == nil {
+		all[key] = newMemo[T]()
+	}
+	return all[key]
+}
+
+// NewPacks returns an empty cache, with its own budget for bulk reads.
 func NewPacks() *Packs { return newPacks(pack.NewReader()) }
 
-func newPacks(r *pack.Reader) *Packs { return &Packs{reader: r, opened: map[objstore.Key]*opened{}} }
-
-// Read is the function Read, without opening any pack twice.
-func (p *Packs) Read(ctx context.Context, v Volume) (*History, error) { return p.read(ctx, v, 0) }
-
-func (p *Packs) open(ctx context.Context, v Volume, f pack.Folder, l Listed) (*pack.Pack, error) {
-	key := l.Name.Key(v.Cluster, v.ID, f)
-	p.mu.Lock()
-	o := p.opened[key]
-	if o == nil {
-		o = &opened{}
-		p.opened[key] = o
-	}
-	p.mu.Unlock()
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.pack != nil {
-		return o.pack, nil
-	}
-	var err error
-	o.pack, err = v.Open(ctx, p.reader, f, l)
-	return o.pack, err
+// NewPacksIn returns an empty cache whose histories read data in a given scope. It is for use within
+// this module.
+func NewPacksIn(scope *bulk.Scope) *Packs {
+	p := NewPacks()
+	p.scope = scope
+	return p
 }
 
-// openFirst opens the first packs of all epochs at once. Each tells which one it follows, and there may be a
-// hundred epochs. Whoever needs one that cannot be read now asks again.
+func newPacks(r *pack.Reader) *Packs {
+	return &Packs{
+		reader: r, scope: bulk.NewReader().Scope(),
+		opened: map[openKey]*memo[*pack.Pack]{}, points: map[objstore.Key]*memo[pack.Points]{},
+	}
+}
+
+// Read is the function Read, without opening any pack twice.
+func (p *Packs) Read(ctx context.Context, v Volume) (*History, error) {
+	return p.history(ctx, v, 0, true)
+}
+
+// Open is the function Open, without opening any pack twice.
+func (p *Packs) Open(ctx context.Context, v Volume) (*History, error) {
+	return p.history(ctx, v, 0, false)
+}
+
+// open opens a pack with its restore points.
+func (p *Packs) open(ctx context.Context, v Volume, f pack.Folder, l Listed) (*pack.Pack, error) {
+	m := memoFor(&p.mu, p.opened, openKey{key: l.Name.Key(v.Cluster, v.ID, f)})
+	return m.get(ctx, func() (*pack.Pack, error) { return v.Open(ctx, p.reader, f, l) })
+}
+
+// openBare opens a run's pack without its restore points.
+func (p *Packs) openBare(ctx context.Context, v Volume, l Listed) (*pack.Pack, error) {
+	m := memoFor(&p.mu, p.opened, openKey{l.Name.Key(v.Cluster, v.ID, pack.Runs), true})
+	return m.get(ctx, func() (*pack.Pack, error) { return p.scan(ctx, v, l, nil) })
+}
+
+// scan passes the restore points in a run's first pack to visit, without keeping them.
+func (p *Packs) scan(ctx context.Context, v Volume, l Listed, visit func(pack.Moment)) (*pack.Pack, error) {
+	key := l.Name.Key(v.Cluster, v.ID, pack.Runs)
+	return v.Scan(p.reader, pack.Runs, l, func(offset, length block.ByteCount) ([]byte, error) {
+		return v.Store.Get(ctx, key, offset, length)
+	}, visit)
+}
+
+// summarize returns the summary of a run's restore points. It reads them if the manifest has none.
+func (p *Packs) summarize(ctx context.Context, v Volume, r *pack.Merged) (pack.Points, error) {
+	if r.Points != nil {
+		return *r.Points, nil
+	}
+	f := r.Files[0]
+	m := memoFor(&p.mu, p.points, f.Name.Key(v.Cluster, v.ID, pack.Runs))
+	return m.get(ctx, func() (points pack.Points, err error) {
+		_, err = p.scan(ctx, v, Listed{f.Name, f.Size}, points.Add)
+		return points, err
+	})
+}
+
+// openFirst opens the first packs of all epochs in parallel. Each names its predecessor, and there may
+// be a hundred epochs. Errors are left to the caller that needs the pack.
 func (p *Packs) openFirst(ctx context.Context, v Volume, all []Listed, base pack.Name) {
 	var tasks errgroup.Group
 	tasks.SetLimit(atOnce)
 	for _, l := range all {
-		if l.Name.Number == 1 && l.Name.Epoch >= base.Epoch {
+		if l.Name.Number == 1 && newer(l.Name, base) {
 			tasks.Go(func() error { _, _ = p.open(ctx, v, pack.Log, l); return nil })
 		}
 	}
 	_ = tasks.Wait()
 }
 
-// manifest reads the newest one; nil: nothing was merged yet.
-func (v Volume) manifest(ctx context.Context, r *pack.Reader) (*pack.Manifest, error) {
-	all, err := v.List(ctx, pack.Manifests)
-	if err != nil || len(all) == 0 {
-		return nil, err
-	}
-	key := all[0].Name.Key(v.Cluster, v.ID, pack.Manifests)
-	b, err := v.Store.Get(ctx, key, 0, all[0].Size)
+// checked takes the result of opening a pack. It adds context to an error, and checks that the pack
+// is the one that its key names.
+func (v Volume) checked(f pack.Folder, name pack.Name, p *pack.Pack, err error) (*pack.Pack, error) {
 	if err != nil {
-		return nil, err
+		return nil, block.Wrap(block.KindOf(err), err, "pack %v in %s", name, v.Store)
 	}
-	m, err := r.Manifest(b)
-	if err != nil {
-		return nil, block.Wrap(block.KindOf(err), err, "%s in %s", key, v.Store)
+	if p.Name != name || p.Cluster != v.Cluster || p.Volume != v.ID {
+		return nil, block.Errorf(block.Corrupt, "%s says that it is pack %v of volume %v in cluster %v", name.Key(v.Cluster, v.ID, f), p.Name, p.Volume, p.Cluster)
 	}
-	return m, nil
+	return p, nil
+}
+
+// Scan opens a pack like Open, but reads it with fetch, and passes its restore points to visit instead
+// of keeping them. visit may be nil.
+func (v Volume) Scan(r *pack.Reader, f pack.Folder, l Listed, fetch pack.Fetch, visit func(pack.Moment)) (*pack.Pack, error) {
+	p, err := r.Scan(l.Size, fetch, visit)
+	return v.checked(f, l.Name, p, err)
 }

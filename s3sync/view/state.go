@@ -5,33 +5,72 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// State is what counts of a volume in the store.
+// State names the objects that make up a volume's history.
 type State struct {
-	Manifest *pack.Manifest // the newest one; nil: nothing was merged yet
-	Log      []Listed       // the gateways' packs behind it, the oldest first
-	// Lost is a pack that is gone or damaged: the history ends before it. The zero Name: there is none.
+	Manifest *pack.Manifest // the newest readable one; nil if nothing was compacted yet
+	Log      []Listed       // the log packs after it, oldest first
+	// Lost is a missing or damaged pack before which the history ends, or the zero Name.
 	Lost pack.Name
+	// Fallback is the newest manifest if it is unreadable; its Err is nil otherwise. A state with a
+	// fallback may be outdated, and must not justify a deletion (K40).
+	Fallback Fault
 }
 
-// Find reads which packs count.
+// Find reads the newest manifest and lists the log packs after it.
 func (v Volume) Find(ctx context.Context, r *pack.Reader) (s State, err error) {
 	return newPacks(r).find(ctx, v)
 }
 
+// The sizes of first pages. They usually hold everything that is needed.
+const (
+	firstManifests = 4
+	firstLogPacks  = 320
+)
+
 func (p *Packs) find(ctx context.Context, v Volume) (s State, err error) {
-	var all []Listed
+	log := listing{volume: v, folder: pack.Log}
 	tasks, both := errgroup.WithContext(ctx)
-	tasks.Go(func() (err error) { s.Manifest, err = v.manifest(both, p.reader); return err })
-	tasks.Go(func() (err error) { all, err = v.List(both, pack.Log); return err })
+	tasks.Go(func() (err error) { s.Manifest, s.Fallback, err = v.manifest(both, p.reader); return err })
+	tasks.Go(func() error { return log.next(both, firstLogPacks) })
 	if err := tasks.Wait(); err != nil {
 		return State{}, err
 	}
-	var base pack.Name
-	if s.Manifest != nil {
-		base = s.Manifest.Log
+	if err := p.findLog(ctx, &s, &log); err != nil {
+		return State{}, err
+	}
+	if s.Manifest != nil && (len(s.Log) == 0 || s.Lost != pack.Name{}) {
+		// The newest pack is never compacted, so the listing may be older than the manifest.
+		log = listing{volume: v, folder: pack.Log}
+		if err := p.findLog(ctx, &s, &log); err != nil {
+			return State{}, err
+		}
+	}
+	if s.Fallback.Err != nil && s.Lost == (pack.Name{}) && len(log.found) > 0 {
+		s.Lost = firstMissing(&s, log.found[0].Name)
+	}
+	return s, nil
+}
+
+func (s *State) base() pack.Name {
+	if s.Manifest == nil {
+		return pack.Name{}
+	}
+	return s.Manifest.Log
+}
+
+// findLog continues a listing down to the last compacted pack, and sets s.Log and s.Lost. It does not
+// page through the older packs that wait for deletion, of which a busy volume has 17,280.
+func (p *Packs) findLog(ctx context.Context, s *State, log *listing) error {
+	v, base := log.volume, s.base()
+	for !log.done && (len(log.found) == 0 || newer(log.found[len(log.found)-1].Name, base)) {
+		if err := log.next(ctx, objstore.MaxListed); err != nil {
+			return err
+		}
 	}
 	follows := func(l Listed) (pack.Name, error) {
 		first, err := p.open(ctx, v, pack.Log, l)
@@ -40,14 +79,71 @@ func (p *Packs) find(ctx context.Context, v Volume) (s State, err error) {
 		}
 		return first.Follows, nil
 	}
-	p.openFirst(ctx, v, all, base)
-	found, err := reach(all, base, follows)
-	if err == nil && s.Manifest != nil && (len(found.log) == 0 || found.lost != pack.Name{}) {
-		// The last pack is never merged. If none is left the list may be older than the manifest.
-		if all, err = v.List(ctx, pack.Log); err == nil {
-			found, err = reach(all, base, follows)
+	p.openFirst(ctx, v, log.found, base)
+	found, err := reach(log.found, base, follows)
+	s.Log, s.Lost = found.log, found.lost
+	return err
+}
+
+// newer reports whether pack a comes before pack b in a listing, whatever their writers.
+func newer(a, b pack.Name) bool {
+	return a.Epoch > b.Epoch || a.Epoch == b.Epoch && a.Number > b.Number
+}
+
+// firstMissing returns the pack that would continue a history which ends before the newest listed
+// pack, or the zero Name. After a fallback, the packs in between may have been compacted and deleted.
+func firstMissing(s *State, newest pack.Name) pack.Name {
+	end := s.base()
+	if len(s.Log) > 0 {
+		end = s.Log[len(s.Log)-1].Name
+	}
+	switch {
+	case !newer(newest, end):
+		return pack.Name{}
+	case end.Epoch == newest.Epoch:
+		newest.Number = end.Number + 1
+	default:
+		newest.Number = 1
+	}
+	return newest
+}
+
+// manifest returns the newest readable manifest, or nil. skipped is the newest one if that is
+// damaged or has disappeared.
+func (v Volume) manifest(ctx context.Context, r *pack.Reader) (m *pack.Manifest, skipped Fault, err error) {
+	all := listing{volume: v, folder: pack.Manifests}
+	for n := firstManifests; !all.done; n = objstore.MaxListed {
+		all.found = nil
+		if err := all.next(ctx, n); err != nil {
+			return nil, Fault{}, err
+		}
+		for _, l := range all.found {
+			if m, err = v.readManifest(ctx, r, l); !Unreadable(err) {
+				return m, skipped, err
+			}
+			if skipped.Err == nil {
+				skipped = Fault{Key: l.Name.Key(v.Cluster, v.ID, pack.Manifests), Err: err}
+			}
 		}
 	}
-	s.Log, s.Lost = found.log, found.lost
-	return s, err
+	return nil, skipped, nil
+}
+
+func (v Volume) readManifest(ctx context.Context, r *pack.Reader, l Listed) (*pack.Manifest, error) {
+	key := l.Name.Key(v.Cluster, v.ID, pack.Manifests)
+	var b []byte
+	if l.Size > 0 {
+		var err error
+		if b, err = v.Store.Get(ctx, key, 0, l.Size); err != nil {
+			return nil, err
+		}
+	}
+	m, err := r.Manifest(b)
+	if err != nil {
+		return nil, block.Wrap(block.KindOf(err), err, "%s in %s", key, v.Store)
+	}
+	if m.Name != l.Name || m.Cluster != v.Cluster || m.Volume != v.ID {
+		return nil, block.Errorf(block.Corrupt, "%s in %s contains manifest %v of volume %v", key, v.Store, m.Name, m.Volume)
+	}
+	return m, nil
 }

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -8,64 +9,83 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Fault is an object that is damaged, or gone.
+// Fault is a damaged or missing object.
 type Fault struct {
 	Key objstore.Key
 	Err error
-	// First is the first moment that needs it; all later ones may, too.
+	// First is the first restore point that needs the object. All later ones may need it too.
 	First pack.Moment
+	// Blocks are the unreadable blocks, if Verify found the damage confined to data. Uploading them
+	// again repairs the backup from then on (K39).
+	Blocks []Gap
+	// Filler is set if all of Blocks are filler, which an earlier compaction wrote and reported.
+	Filler bool
 }
 
-// parent is what moments of a history have the rest of their data from.
+// parent is an origin of a history.
 type parent struct {
 	*View
-	err   error // why it cannot be had
+	err   error // why it is unreadable
 	key   objstore.Key
-	first pack.Moment // that needs it
+	layer *layer // the first that needs it
 }
 
-func (h *History) findParents() (all []parent) {
+func (h *History) findParents() (all []parent, err error) {
 	for _, o := range h.Origins() {
 		s := parent{key: objstore.Key(strings.TrimSuffix(pack.Root(o.Cluster, o.Volume), "/"))}
-		for _, m := range slices.Backward(h.Moments()) {
-			if m.Origin != nil && m.Origin.Volume == o.Volume {
-				s.first = m
-			}
+		s.layer = h.layers[slices.IndexFunc(h.layers, func(l *layer) bool { return slices.Contains(l.points.Origins, o) })]
+		if s.View, s.err = h.below(o); s.err != nil && !Unreadable(s.err) {
+			return nil, s.err
 		}
-		s.View, s.err = h.below(o)
 		all = append(all, s)
 	}
-	return all
+	return all, nil
 }
 
-// Verify reads everything that the history has, and what its volume was made from as long as moments need
-// that. It gives faults to found. read is told how much was read; both may be called by several
-// goroutines. Error kinds: those of the store.
-func (h *History) Verify(ctx context.Context, read func(block.ByteCount), found func(Fault)) error {
-	if h.lost.Err != nil {
-		found(h.lost)
+// firstOf returns a layer's first restore point, or what its summary has of it.
+func (l *layer) firstOf() pack.Moment {
+	if len(l.moments) > 0 {
+		return l.moments[0]
 	}
-	for _, s := range h.parents() {
-		if Unreadable(s.err) {
-			found(Fault{Key: s.key, Err: s.err, First: s.first})
-		} else if s.err != nil {
-			return s.err
+	return pack.Moment{Number: l.points.First, Time: l.points.FirstTime}
+}
+
+// Verify reads every pack of the history, and those of its origins that it needs. It reports faults
+// to found and progress to read, possibly from several goroutines. Error kinds: those of the store.
+func (h *History) Verify(ctx context.Context, read func(block.ByteCount), found func(Fault)) error {
+	for _, f := range []Fault{h.fallback, h.lost} {
+		if f.Err != nil {
+			found(f)
 		}
 	}
-	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.SetLimit(atOnce / 4)
-	h.each(func(f *file, first pack.Moment) {
+	parents, err := h.parents.get(ctx, h.findParents)
+	if err != nil {
+		return err
+	}
+	for _, s := range parents {
+		if s.err != nil {
+			found(Fault{Key: s.key, Err: s.err, First: s.layer.firstOf()})
+		}
+	}
+	tasks, failed := errgroup.WithContext(ctx)
+	tasks.SetLimit(bulk.Requests)
+	h.each(parents, func(f *file, needed *layer) {
 		tasks.Go(func() error {
-			err := errors.Join(f.check(), ctx.Err())
-			if Unreadable(err) {
-				found(Fault{Key: f.key, Err: err, First: first})
-			} else if err != nil {
+			if err := failed.Err(); err != nil {
 				return err
+			}
+			fault, err := f.check(ctx)
+			if err != nil {
+				return err
+			}
+			if fault.First = needed.firstOf(); fault.Err != nil {
+				found(fault)
 			}
 			read(f.Size)
 			return nil
@@ -74,53 +94,69 @@ func (h *History) Verify(ctx context.Context, read func(block.ByteCount), found 
 	return tasks.Wait()
 }
 
-// each gives visit all packs that Verify reads, with the first moment of the history that needs them.
-func (h *History) each(visit func(f *file, first pack.Moment)) {
+// each visits the packs that Verify reads, each with the first layer of the history that needs it.
+func (h *History) each(parents []parent, visit func(f *file, needed *layer)) {
 	for _, l := range h.layers {
-		var first pack.Moment
-		if len(l.moments) > 0 {
-			first = l.moments[0]
-		}
 		for _, f := range l.files {
-			visit(f, first)
+			visit(f, l)
 		}
 	}
-	for _, s := range h.parents() {
+	for _, s := range parents {
 		for v := s.View; v != nil; v = v.below {
 			for _, l := range v.layers {
 				for _, f := range l.files {
-					visit(f, s.first)
+					visit(f, s.layer)
 				}
 			}
 		}
 	}
 }
 
-// ToVerify is how much Verify reads.
+// ToVerify returns how many bytes Verify reads.
 func (h *History) ToVerify() (n block.ByteCount) {
-	h.each(func(f *file, _ pack.Moment) { n += f.Size })
+	parents, _ := h.parents.get(h.ctx, h.findParents) // Verify reports the error
+	h.each(parents, func(f *file, _ *layer) { n += f.Size })
 	return n
 }
 
-// check reads all of a pack.
-func (f *file) check() error {
-	p, err := f.open()
-	if err != nil {
+// check reads all of a pack from the store. The fault's Err is nil if the pack is intact.
+func (f *file) check(ctx context.Context) (Fault, error) {
+	f.object.Release()
+	defer f.object.Release()
+	fault, filler := Fault{Key: f.object.Key()}, true
+	p, err := f.history.volume.Scan(f.history.packs.reader, f.folder, Listed{f.Name, f.Size}, f.object.Opener(ctx), nil)
+	for i := 0; err == nil && i < len(p.Parts); i++ {
+		err = f.checkPart(ctx, p, &p.Parts[i], func(g Gap) {
+			if isFiller := errors.Is(g.Err, pack.ErrFiller); fault.Err == nil || filler && !isFiller {
+				fault.Err, filler = g.Err, isFiller
+			}
+			fault.Blocks = append(fault.Blocks, g)
+		})
+	}
+	if Unreadable(err) {
+		return Fault{Key: fault.Key, Err: err}, nil
+	}
+	slices.SortFunc(fault.Blocks, func(a, b Gap) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Block, b.Block)) })
+	fault.Filler = filler && fault.Err != nil
+	return fault, err
+}
+
+func (f *file) checkPart(ctx context.Context, p *pack.Pack, part *pack.Part, damaged func(Gap)) error {
+	t, err := f.object.Table(ctx, p, part)
+	if err != nil || t == nil {
 		return err
 	}
-	for i := range p.Parts {
-		t, err := p.Table(&p.Parts[i])
-		if err != nil {
-			return err
-		}
-		if t == nil {
-			continue
-		}
-		if err := p.Verify(t); err != nil {
-			return err
-		}
-	}
-	return nil
+	return bulk.Read(ctx, []bulk.Job{{
+		Object: f.object, Pack: p, Table: t, Wants: t.All(),
+		Visit: func(pack.Want, []byte) error { return nil },
+		Damaged: func(w pack.Want, why error) error {
+			if errors.Is(why, block.NotFound) {
+				return why
+			}
+			damaged(Gap{part.Group, t.Runs[w.Run].Block + block.Index(w.Skip), w.Count, why})
+			return nil
+		},
+	}})
 }
 
 // Size is how much the store has of the history.

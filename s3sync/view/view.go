@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -15,35 +16,37 @@ import (
 type View struct {
 	Moment    pack.Moment
 	GroupSize block.ByteCount
-	cluster   block.ClusterID
+	history   *History
 	opener    opener
 	layers    []*layer  // up to the one that has the moment, the oldest first
 	below     *View     // has what the layers do not have; nil: that is zeroes
 	gap       func(Gap) // see Despite
 }
 
-// View gives the volume as of a moment of the history. If that was made from another one its history is
-// read, too. Error kinds: those of the store; NotFound: it has the moment no more, or the one below it.
+// View returns the volume as of a restore point of this history. It also reads the history of the
+// point's origin. Error kinds: those of the store; NotFound: the point or its origin is gone.
 func (h *History) View(m pack.Moment) (*View, error) {
-	for i, l := range h.layers {
-		if !slices.ContainsFunc(l.moments, func(x pack.Moment) bool { return x.Number == m.Number }) {
-			continue
-		}
-		v := &View{Moment: m, GroupSize: l.groups, cluster: h.volume.Cluster, opener: opener{h.volume.Keys, h.Keys()}, layers: h.layers[:i+1]}
-		if m.Origin == nil {
-			return v, nil
-		}
-		var err error
-		v.below, err = h.below(*m.Origin)
-		if err == nil && v.below.GroupSize != v.GroupSize {
-			err = block.Errorf(block.Corrupt, "it has groups of %v, not %v", v.below.GroupSize, v.GroupSize)
-		}
-		if err != nil {
-			return nil, block.Wrap(block.KindOf(err), err, "what volume %v was made from", h.volume.ID)
-		}
+	if _, err := h.Resolve(m.Number, m.Time, m.LSN); err != nil {
+		return nil, err
+	}
+	return h.view(h.layerOf(m.Number), m)
+}
+
+// view returns the volume as of a restore point in layer i.
+func (h *History) view(i int, m pack.Moment) (*View, error) {
+	v := &View{Moment: m, GroupSize: h.layers[i].groups, history: h, opener: opener{h.volume.Keys, h.keys}, layers: h.layers[:i+1]}
+	if m.Origin == nil {
 		return v, nil
 	}
-	return nil, block.Errorf(block.NotFound, "%s has moment %d of volume %v no more", h.volume.Store, m.Number, h.volume.ID)
+	var err error
+	v.below, err = h.below(*m.Origin)
+	if err == nil && v.below.GroupSize != v.GroupSize {
+		err = block.Errorf(block.Corrupt, "it has groups of %v, not %v", v.below.GroupSize, v.GroupSize)
+	}
+	if err != nil {
+		return nil, block.Wrap(block.KindOf(err), err, "what volume %v was made from", h.volume.ID)
+	}
+	return v, nil
 }
 
 // Depth is how many views lie below this one.
@@ -56,7 +59,7 @@ func (v *View) Depth() int {
 
 // Within reports whether the view and all below it are the backups of one cluster's volumes.
 func (v *View) Within(c block.ClusterID) bool {
-	return v.cluster == c && (v.below == nil || v.below.Within(c))
+	return v.history.volume.Cluster == c && (v.below == nil || v.below.Within(c))
 }
 
 // Geometry is the volume's shape at the moment.
@@ -101,34 +104,36 @@ func (v *View) Groups() ([]block.PGIndex, error) {
 	return all, nil
 }
 
-// Group reads all data of a group: visit is given neighbouring blocks, in no particular order,
-// and each block once. What it is not given reads as zeroes. Error kinds: those of the store
-// and of visit; Corrupt, naming the pack.
+// Group reads all data of a group in bulk. It passes each block to visit once, in no particular
+// order and from one goroutine at a time. All other blocks are zeroes. visit must not modify or
+// retain the data. Error kinds: those of the store and of visit; Corrupt, naming the pack.
 func (v *View) Group(g block.PGIndex, visit func(first block.Index, data []byte) error) error {
-	return v.find(g, func(p *pack.Pack, t *pack.Table, wants []pack.Want) error {
-		given := func(w pack.Want, data []byte) error {
-			if len(p.Keys) > 0 || len(v.opener.newest) > 0 || len(t.Runs[w.Run].Seals) > 0 {
-				data = slices.Clone(data) // the store's own, perhaps
-				if err := v.opener.open(p, g, t, w, data); err != nil {
+	var jobs []bulk.Job
+	err := v.find(g, (*file).tableAhead, func(t *table, wants []pack.Want) {
+		j := bulk.Job{Object: t.file.object, Pack: t.pack, Table: t.Table, Wants: wants}
+		if v.gap != nil {
+			j.Damaged = func(w pack.Want, why error) error { v.gap(Gap{g, t.first(w), w.Count, why}); return nil }
+		}
+		j.Visit = func(w pack.Want, data []byte) error {
+			if len(t.pack.Keys) > 0 || len(v.opener.newest) > 0 || len(t.Runs[w.Run].Seals) > 0 {
+				data = slices.Clone(data)
+				if err := v.opener.open(t.pack, g, t.Table, w, data); j.Damaged != nil && Unreadable(err) {
+					return j.Damaged(w, err)
+				} else if err != nil {
 					return err
 				}
 			}
-			return visit(t.Runs[w.Run].Block+block.Index(w.Skip), data)
+			return visit(t.first(w), data)
 		}
-		err := p.Data(t, wants, given)
-		if v.gap == nil || !Unreadable(err) {
-			return err
-		}
-		for _, w := range wants { // one by one, to have all but what is damaged
-			err := p.Data(t, []pack.Want{w}, given)
-			if Unreadable(err) {
-				v.gap(Gap{g, t.Runs[w.Run].Block + block.Index(w.Skip), w.Count, err})
-			} else if err != nil {
-				return err
-			}
-		}
-		return nil
+		jobs = append(jobs, j)
 	})
+	if err != nil {
+		return err
+	}
+	if err := bulk.Read(v.history.ctx, jobs); err != nil {
+		return block.Wrap(block.KindOf(err), err, "group %v", g)
+	}
+	return nil
 }
 
 // Gap is neighbouring blocks that cannot be read: something is damaged, or gone.
@@ -139,8 +144,8 @@ type Gap struct {
 	Err   error
 }
 
-// Despite is the view for whoever wants the rest where something cannot be read: gap is told, perhaps by
-// several goroutines, and Group does not give those blocks. It may give others twice.
+// Despite returns a view that skips unreadable blocks and reports them to gap, possibly from several
+// goroutines.
 func (v *View) Despite(gap func(Gap)) *View {
 	all := *v
 	all.gap = gap
@@ -158,14 +163,13 @@ func (v *View) Bytes() (block.ByteCount, error) {
 	}
 	var sum atomic.Uint64
 	var tasks errgroup.Group
-	tasks.SetLimit(atOnce)
+	tasks.SetLimit(groupsAtOnce)
 	for _, g := range groups {
 		tasks.Go(func() error {
-			return v.find(g, func(_ *pack.Pack, _ *pack.Table, wants []pack.Want) error {
+			return v.find(g, (*file).tableAhead, func(_ *table, wants []pack.Want) {
 				for _, w := range wants {
 					sum.Add(uint64(w.Count) * block.Size)
 				}
-				return nil
 			})
 		})
 	}
@@ -173,13 +177,19 @@ func (v *View) Bytes() (block.ByteCount, error) {
 	return block.ByteCount(sum.Load()), err
 }
 
-// find gives visit, pack by pack, what belongs to the moment of a group's data.
-func (v *View) find(g block.PGIndex, visit func(*pack.Pack, *pack.Table, []pack.Want) error) error {
-	return v.findNew(g, newBits(block.Count(v.Geometry().PGBytes(g)/block.Size)), visit)
+// groupsAtOnce is the number of groups whose tables Bytes reads in parallel.
+const groupsAtOnce = 4
+
+// tableReader reads the table of a part.
+type tableReader func(f *file, p *pack.Pack, part *pack.Part) (*pack.Table, error)
+
+// find passes to visit, pack by pack, the blocks of a group that belong to the view.
+func (v *View) find(g block.PGIndex, read tableReader, visit func(*table, []pack.Want)) error {
+	return v.findNew(g, newBits(block.Count(v.Geometry().PGBytes(g)/block.Size)), read, visit)
 }
 
 // findNew is find for blocks that are not known yet.
-func (v *View) findNew(g block.PGIndex, known *bits, visit func(*pack.Pack, *pack.Table, []pack.Want) error) error {
+func (v *View) findNew(g block.PGIndex, known *bits, read tableReader, visit func(*table, []pack.Want)) error {
 	var files []*file // the newest first
 	for _, l := range slices.Backward(v.layers) {
 		for _, f := range l.files {
@@ -191,12 +201,12 @@ func (v *View) findNew(g block.PGIndex, known *bits, visit func(*pack.Pack, *pac
 	for len(files) > 0 && !known.full() { // a table takes two requests, and there may be hundreds
 		some := files[:min(len(files), tablesAtOnce)]
 		files = files[len(some):]
-		all, bad := make([]table, len(some)), make([]error, len(some))
+		all, bad := make([]*table, len(some)), make([]error, len(some))
 		var tasks errgroup.Group
 		tasks.SetLimit(atOnce)
 		for i, f := range some {
 			tasks.Go(func() (err error) {
-				if all[i], err = f.table(g); v.gap != nil && Unreadable(err) {
+				if all[i], err = f.table(g, read); v.gap != nil && Unreadable(err) {
 					bad[i], err = err, nil
 				}
 				return err
@@ -210,16 +220,13 @@ func (v *View) findNew(g block.PGIndex, known *bits, visit func(*pack.Pack, *pac
 				known.take(0, known.size, func(first, n block.Count) { v.gap(Gap{g, block.Index(first), n, why}) })
 				break
 			}
-			if t.Table == nil {
-				continue
-			}
-			if err := visit(t.pack, t.Table, v.newest(t.Table, known)); err != nil {
-				return block.Wrap(block.KindOf(err), err, "group %v in pack %v", g, t.pack.Name)
+			if t != nil {
+				visit(t, v.newest(t.Table, known))
 			}
 		}
 	}
 	if v.below != nil && !known.full() {
-		return v.below.findNew(g, known, visit)
+		return v.below.findNew(g, known, read, visit)
 	}
 	return nil
 }
@@ -227,26 +234,48 @@ func (v *View) findNew(g block.PGIndex, known *bits, visit func(*pack.Pack, *pac
 // tablesAtOnce is how many tables are read before it is looked whether that is enough.
 const tablesAtOnce = 128
 
-// table is what a pack has of a group; the zero table: nothing.
+// table is what a pack has of a group.
 type table struct {
 	*pack.Table
 	pack *pack.Pack
+	file *file
 }
 
-func (f *file) table(g block.PGIndex) (table, error) {
+// first returns the first block of w.
+func (t *table) first(w pack.Want) block.Index { return t.Runs[w.Run].Block + block.Index(w.Skip) }
+
+// table returns nil if the pack has nothing of the group.
+func (f *file) table(g block.PGIndex, read tableReader) (*table, error) {
 	p, err := f.open()
 	if err != nil {
-		return table{}, err
+		return nil, err
 	}
-	i, found := slices.BinarySearchFunc(p.Parts, g, func(x pack.Part, g block.PGIndex) int { return cmp.Compare(x.Group, g) })
-	if !found {
-		return table{}, nil
+	part := p.Part(g)
+	if part == nil {
+		return nil, nil
 	}
-	t, err := p.Table(&p.Parts[i])
+	t, err := read(f, p, part)
 	if err != nil {
-		return table{}, block.Wrap(block.KindOf(err), err, "group %v in pack %v", g, p.Name)
+		return nil, block.Wrap(block.KindOf(err), err, "group %v in pack %v", g, p.Name)
 	}
-	return table{t, p}, nil
+	if t == nil {
+		return nil, nil
+	}
+	return &table{t, p, f}, nil
+}
+
+// tableNow reads a table for a waiting client.
+func (f *file) tableNow(p *pack.Pack, part *pack.Part) (*pack.Table, error) {
+	t, err := p.TableFrom(part, f.object.Direct(f.history.ctx))
+	if err != nil {
+		f.object.Release() // the next attempt asks the store again
+	}
+	return t, err
+}
+
+// tableAhead reads a table as a bulk read.
+func (f *file) tableAhead(p *pack.Pack, part *pack.Part) (*pack.Table, error) {
+	return f.object.Table(f.history.ctx, p, part)
 }
 
 // newest is what a pack has of the moment and no newer pack had.

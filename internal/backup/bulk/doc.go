@@ -1,0 +1,12 @@
+// Package bulk reads packs for compaction, fill, export and verification, within one budget of
+// requests and memory per gateway (K42).
+//
+// Packs are sorted by group, and these readers visit groups in order. A small pack is therefore
+// fetched whole, and a pack with many small parts in pages, so that one request serves many groups.
+// Other data is fetched in spans of nearby chunks.
+//
+// Reads for a waiting client bypass the request limit and fetch only their chunks. They share the
+// cache with fill.
+//
+// No mutex is held across a request. Every goroutine ends before the call that started it returns.
+package bulk

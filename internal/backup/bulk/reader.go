@@ -1,0 +1,232 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+const (
+	// Requests is the number of bulk requests that a Reader has in progress at most.
+	Requests = 16
+	// Memory bounds the data that a Reader holds: its cache, and one span per request.
+	Memory = 256 * block.MiB
+
+	spanBytes = 2 * block.MiB
+	// pageBytes lets the cache hold a page of each of the 256 packs of a compaction.
+	pageBytes = 512 * block.KiB
+)
+
+// Reader is a budget of requests and memory. A gateway has one.
+type Reader struct {
+	slots chan struct{}
+	cache cache
+}
+
+// NewReader returns a Reader. It allocates memory only as it reads.
+func NewReader() *Reader {
+	return &Reader{
+		slots: make(chan struct{}, Requests),
+		cache: cache{limit: Memory - Requests*spanBytes, objects: map[object]map[extent]*entry{}},
+	}
+}
+
+// Scope is one user's share of a Reader, such as a compaction or an origin.
+type Scope struct{ r *Reader }
+
+// Scope returns a new scope. If r is nil, the scope has a budget of its own.
+func (r *Reader) Scope() *Scope {
+	if r == nil {
+		r = NewReader()
+	}
+	return &Scope{r}
+}
+
+// Release drops what the scope has cached. The scope remains usable.
+func (s *Scope) Release() { s.r.cache.dropScope(s) }
+
+// Object is a pack's object in a store.
+type Object struct {
+	scope *Scope
+	store objstore.Store
+	key   objstore.Key
+	size  block.ByteCount
+}
+
+// Object returns a handle for reading an object of a known size.
+func (s *Scope) Object(store objstore.Store, key objstore.Key, size block.ByteCount) Object {
+	return Object{s, store, key, size}
+}
+
+// Key returns the object's key.
+func (o Object) Key() objstore.Key { return o.key }
+
+// Release drops what is cached of the object.
+func (o Object) Release() { o.cache().dropObject(o.id()) }
+
+func (o Object) cache() *cache { return &o.scope.r.cache }
+func (o Object) id() object    { return object{o.scope, o.key} }
+func (o Object) small() bool   { return o.size <= pageBytes }
+
+// paged reports whether a page of p is likely to serve several groups.
+func (o Object) paged(p *pack.Pack) bool {
+	return o.small() || o.size <= block.ByteCount(len(p.Parts))*(pageBytes/2)
+}
+
+// withSlot runs f as one of the Reader's bulk requests. f must not call withSlot.
+func (o Object) withSlot(ctx context.Context, f func() error) error {
+	select {
+	case o.scope.r.slots <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-o.scope.r.slots }()
+	return f()
+}
+
+func (o Object) check(x extent) error {
+	if x.offset > o.size || x.length > o.size-x.offset {
+		return block.Errorf(block.Corrupt, "%s has %d bytes, but refers to %d bytes at offset %d", o.key, o.size, x.length, x.offset)
+	}
+	return nil
+}
+
+// cached reads exactly one extent through the cache.
+func (o Object) cached(ctx context.Context, x extent) ([]byte, error) {
+	return o.cache().get(ctx, o.id(), x, func() ([]byte, error) { return o.store.Get(ctx, o.key, x.offset, x.length) })
+}
+
+// read reads an extent, through cached pages if paged is set and the extent is not larger than one.
+func (o Object) read(ctx context.Context, x extent, paged bool) ([]byte, error) {
+	if err := o.check(x); err != nil {
+		return nil, err
+	}
+	if !paged || x.length > pageBytes || x.length == 0 {
+		return o.store.Get(ctx, o.key, x.offset, x.length)
+	}
+	start := x.offset - x.offset%pageBytes
+	if start >= 2*pageBytes { // readers have moved on
+		o.cache().dropExtent(o.id(), extent{start - 2*pageBytes, pageBytes})
+	}
+	page, err := o.cached(ctx, extent{start, min(pageBytes, o.size-start)})
+	if err != nil {
+		return nil, err
+	}
+	head := page[x.offset-start:]
+	n := block.ByteCount(len(head))
+	if n >= x.length {
+		return head[:x.length], nil
+	}
+	tail, err := o.read(ctx, extent{x.offset + n, x.length - n}, true)
+	if err != nil {
+		return nil, err
+	}
+	return append(append(make([]byte, 0, x.length), head...), tail...), nil
+}
+
+func (o Object) fetch(ctx context.Context, paged bool) pack.Fetch {
+	return func(offset, length block.ByteCount) (b []byte, err error) {
+		err = o.withSlot(ctx, func() (err error) { b, err = o.read(ctx, extent{offset, length}, paged); return err })
+		return b, err
+	}
+}
+
+// Opener returns the function with which to open a pack that is about to be read in bulk.
+func (o Object) Opener(ctx context.Context) pack.Fetch { return o.fetch(ctx, o.small()) }
+
+// Table reads the table of a part, and reads ahead. It returns nil if the part has no table.
+func (o Object) Table(ctx context.Context, p *pack.Pack, part *pack.Part) (*pack.Table, error) {
+	t, err := p.TableFrom(part, o.fetch(ctx, o.paged(p)))
+	if errors.Is(err, block.Corrupt) { // the damage may have happened in transit
+		o.Release()
+		return p.TableFrom(part, o.fetch(ctx, false))
+	}
+	return t, err
+}
+
+// Job asks for blocks of one table.
+type Job struct {
+	Object Object
+	Pack   *pack.Pack
+	Table  *pack.Table
+	Wants  []pack.Want
+	// Visit receives verified blocks. It must not modify or retain them.
+	Visit func(w pack.Want, data []byte) error
+	// Damaged receives the blocks that are missing (NotFound) or damaged (Corrupt). If it is nil,
+	// Read fails instead.
+	Damaged func(w pack.Want, why error) error
+}
+
+// Read runs jobs with up to Requests requests in progress. It calls their functions one at a time,
+// in no particular order, and returns the first error.
+func Read(ctx context.Context, jobs []Job) error {
+	tasks, failed := errgroup.WithContext(ctx)
+	tasks.SetLimit(Requests)
+	turn := make(chan struct{}, 1)
+	for i := range jobs {
+		j := &jobs[i]
+		for _, s := range j.Table.Spans(j.Wants, spanBytes) {
+			tasks.Go(func() error {
+				if err := failed.Err(); err != nil {
+					return err
+				}
+				// Requests use ctx, because other readers may be waiting for their pages.
+				err := j.Object.withSlot(failed, func() error { return j.read(ctx, s, turn) })
+				if err != nil && failed.Err() == nil {
+					return block.Wrap(block.KindOf(err), err, "pack %v", j.Pack.Name)
+				}
+				return err
+			})
+		}
+	}
+	return tasks.Wait()
+}
+
+// read reads one span. Damaged blocks are fetched a second time before they are reported.
+func (j *Job) read(ctx context.Context, s pack.Span, turn chan struct{}) error {
+	report := j.Damaged
+	if report == nil {
+		report = func(_ pack.Want, why error) error { return why }
+	}
+	var again []pack.Want
+	err := j.attempt(ctx, s, j.Object.paged(j.Pack), turn, func(w pack.Want, why error) error {
+		if errors.Is(why, pack.ErrFiller) {
+			return report(w, why)
+		}
+		again = append(again, w)
+		return nil
+	})
+	if err != nil || len(again) == 0 {
+		return err
+	}
+	s.Wants = again
+	return j.attempt(ctx, s, false, turn, report)
+}
+
+func (j *Job) attempt(ctx context.Context, s pack.Span, paged bool, turn chan struct{}, damaged func(pack.Want, error) error) error {
+	stored, why := j.Object.read(ctx, extent{s.Offset, s.Length}, paged)
+	if why != nil && !errors.Is(why, block.Corrupt) && !errors.Is(why, block.NotFound) {
+		return why
+	}
+	inTurn := func(f func() error) error {
+		turn <- struct{}{}
+		defer func() { <-turn }()
+		return f()
+	}
+	if why == nil {
+		return j.Pack.Decode(j.Table, s, stored,
+			func(w pack.Want, data []byte) error { return inTurn(func() error { return j.Visit(w, data) }) },
+			func(w pack.Want, why error) error { return inTurn(func() error { return damaged(w, why) }) })
+	}
+	for _, w := range s.Wants {
+		if err := inTurn(func() error { return damaged(w, why) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

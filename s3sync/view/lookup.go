@@ -1,0 +1,212 @@
+package view
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+// Lookups use each layer's summary to read the restore points of as few runs as possible. Besides the
+// errors that they name, they fail with those of the store, and with Corrupt.
+
+// ErrNone is the cause of a failed lookup in a history without a complete restore point.
+var ErrNone = errors.New("no moment of the volume is complete yet")
+
+func (h *History) errNone() error {
+	return block.Wrap(block.NotFound, ErrNone, "volume %v", h.volume.ID)
+}
+
+// InGap reports whether another cluster wrote restore point n (K39). Only Numbered and Resolve return
+// such points.
+func (h *History) InGap(n pack.MomentNumber) bool {
+	return h.manifest != nil && slices.ContainsFunc(h.manifest.Gaps, func(g pack.Gap) bool { return g.Contains(n) })
+}
+
+// hasGap reports whether a layer may have points inside a gap, which its summary includes.
+func (h *History) hasGap(l *layer) bool {
+	return h.manifest != nil && slices.ContainsFunc(h.manifest.Gaps, func(g pack.Gap) bool {
+		return g.After < l.points.Last && l.points.First < g.Before
+	})
+}
+
+// scan passes a layer's complete restore points to visit, in order.
+func (h *History) scan(l *layer, visit func(pack.Moment)) error {
+	complete := func(m pack.Moment) {
+		if m.Lacks == "" {
+			visit(m)
+		}
+	}
+	if l.loaded || l.points.Count == 0 {
+		for _, m := range l.moments {
+			complete(m)
+		}
+		return nil
+	}
+	f := l.files[0]
+	_, err := h.packs.scan(h.ctx, h.volume, Listed{f.Name, f.Size}, complete)
+	return err
+}
+
+// scanOwn is scan without the points inside gaps.
+func (h *History) scanOwn(l *layer, visit func(pack.Moment)) error {
+	return h.scan(l, func(m pack.Moment) {
+		if !h.InGap(m.Number) {
+			visit(m)
+		}
+	})
+}
+
+// Points passes the complete restore points to visit, oldest first, until visit returns false.
+func (h *History) Points(visit func(pack.Moment) bool) error { return h.pointsAfter(0, visit) }
+
+func (h *History) pointsAfter(n pack.MomentNumber, visit func(pack.Moment) bool) error {
+	more := true
+	for _, l := range h.layers {
+		if l.points.Last <= n {
+			continue
+		}
+		if err := h.scanOwn(l, func(m pack.Moment) { more = more && (m.Number <= n || visit(m)) }); err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}
+
+// Moments returns the complete restore points, oldest first. On a history from Open it reads all runs,
+// and returns nil if that fails; use Points there.
+func (h *History) Moments() []pack.Moment {
+	var all []pack.Moment
+	if h.Points(func(m pack.Moment) bool { all = append(all, m); return true }) != nil {
+		return nil
+	}
+	return all
+}
+
+// Next returns the complete restore point after m. ok is false if there is none.
+func (h *History) Next(m pack.Moment) (next pack.Moment, ok bool, err error) {
+	err = h.pointsAfter(m.Number, func(m pack.Moment) bool { next, ok = m, true; return false })
+	return next, ok, err
+}
+
+// First returns the oldest complete restore point. Error kind: NotFound, with ErrNone.
+func (h *History) First() (pack.Moment, error) {
+	m, ok, err := h.Next(pack.Moment{})
+	if err == nil && !ok {
+		err = h.errNone()
+	}
+	return m, err
+}
+
+// Last returns the newest complete restore point. Error kind: NotFound, with ErrNone.
+func (h *History) Last() (last pack.Moment, err error) {
+	for _, l := range slices.Backward(h.layers) {
+		if last, err = h.lastOf(l); err != nil || last.Number != 0 {
+			return last, err
+		}
+	}
+	return last, h.errNone()
+}
+
+func (h *History) lastOf(l *layer) (last pack.Moment, err error) {
+	err = h.scanOwn(l, func(m pack.Moment) { last = m })
+	return last, err
+}
+
+// Matching returns the restore points that were current when the clock read t, oldest first. There
+// are several only if the clock was stepped (K35), and none if t precedes the history.
+func (h *History) Matching(t time.Time) ([]pack.Moment, error) {
+	var found []pack.Moment
+	var current pack.Moment // the previous point, if it was taken by t
+	var unread *layer       // replaces current: the layer's last point
+	end := func() (err error) {
+		if unread != nil {
+			current, err = h.lastOf(unread)
+		}
+		if current.Number != 0 {
+			found = append(found, current)
+		}
+		current, unread = pack.Moment{}, nil
+		return err
+	}
+	for _, l := range h.layers {
+		var err, ended error
+		switch summarized := !h.hasGap(l); {
+		case l.points.Count == 0:
+		case summarized && !l.points.MaxTime.After(t):
+			unread = l
+		case summarized && l.points.MinTime.After(t):
+			err = end()
+		default:
+			err = h.scanOwn(l, func(m pack.Moment) {
+				if !m.Taken().After(t) {
+					current, unread = m, nil
+				} else if ended == nil {
+					ended = end()
+				}
+			})
+		}
+		if err := errors.Join(err, ended); err != nil {
+			return nil, err
+		}
+	}
+	if err := end(); err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// At returns the last restore point at or before t: the newest that Matching returns. Error kind:
+// NotFound, naming the start of the history.
+func (h *History) At(t time.Time) (pack.Moment, error) {
+	all, err := h.Matching(t)
+	if err != nil {
+		return pack.Moment{}, err
+	}
+	if len(all) > 0 {
+		return all[len(all)-1], nil
+	}
+	first, err := h.First()
+	if err != nil {
+		return pack.Moment{}, err
+	}
+	return pack.Moment{}, block.Errorf(block.NotFound, "the history of volume %v begins at %s", h.volume.ID, first.Taken().Format(time.RFC3339))
+}
+
+// layerOf returns the index of the layer that would have complete restore point n, or -1.
+func (h *History) layerOf(n pack.MomentNumber) int {
+	return slices.IndexFunc(h.layers, func(l *layer) bool { return l.points.Count > 0 && l.points.First <= n && n <= l.points.Last })
+}
+
+// Numbered returns the complete restore point with a number. A takeover can reuse numbers, so stored
+// references need Resolve. Error kind: NotFound.
+func (h *History) Numbered(n pack.MomentNumber) (found pack.Moment, err error) {
+	if i := h.layerOf(n); i >= 0 {
+		err = h.scan(h.layers[i], func(m pack.Moment) {
+			if m.Number == n {
+				found = m
+			}
+		})
+	}
+	if err == nil && found.Number == 0 {
+		err = block.Errorf(block.NotFound, "%s no longer has restore point %d of volume %v", h.volume.Store, n, h.volume.ID)
+	}
+	return found, err
+}
+
+// Resolve returns the restore point that a reference names. Its stored time and LSN must equal at and
+// lsn, unless these are zero (K32). Error kind: NotFound.
+func (h *History) Resolve(n pack.MomentNumber, at time.Time, lsn block.LSN) (pack.Moment, error) {
+	m, err := h.Numbered(n)
+	if err != nil || mutant.On(mutant.ReferenceByNumber) {
+		return m, err
+	}
+	if !at.IsZero() && !at.Equal(m.Time) || lsn != 0 && lsn != m.LSN {
+		return pack.Moment{}, block.Errorf(block.NotFound, "%s no longer has restore point %d of volume %v: a different state, taken at %s, now has that number",
+			h.volume.Store, n, h.volume.ID, m.Taken().UTC().Format(time.RFC3339Nano))
+	}
+	return m, nil
+}
