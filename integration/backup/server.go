@@ -1,28 +1,24 @@
 package backup
 
 import (
-	"context"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
-	"github.com/sextantdisk/sextant/internal/ports"
 )
 
-// The keys of the store's user.
-const accessKey, secretKey = "backup-test", "backup-test-secret"
+// The test user's credentials, in the only format that Garage accepts.
+const (
+	accessKey = "GK000000000000000000000001"
+	secretKey = "0000000000000000000000000000000000000000000000000000000000000002"
+)
 
 const bucket = "backups"
 
@@ -38,13 +34,22 @@ type store struct {
 	requests atomic.Int64
 }
 
-// newStore starts a store. With versitygw, a program, that keeps the objects; otherwise it
-// is a double.
+// newStore starts a store. Its server is the versitygw program if one is given, or else a double.
 func newStore(t *testing.T, versitygw string) *store {
-	good := double(t)
 	if versitygw != "" {
-		good = versity(t, versitygw)
+		return withFaults(t, proxyTo(startVersitygw(t, versitygw)))
 	}
+	return withFaults(t, double(t))
+}
+
+// proxyTo forwards requests to a server. It keeps the Host header, which is signed.
+func proxyTo(server string) http.Handler {
+	to := &url.URL{Scheme: "http", Host: server}
+	return &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(to); r.Out.Host = r.In.Host }}
+}
+
+// withFaults serves a handler as a store.
+func withFaults(t *testing.T, good http.Handler) *store {
 	s := &store{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.requests.Add(1)
@@ -79,36 +84,4 @@ func double(t *testing.T) http.Handler {
 		t.Fatal(err)
 	}
 	return gofakes3.New(backend).Server()
-}
-
-func versity(t *testing.T, program string) http.Handler {
-	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, bucket), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	at, err := ports.Keep()
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, program, "--port", at.String(), "--access", accessKey, "--secret", secretKey, "--quiet", "posix", dir)
-	cmd.Stderr = os.Stderr
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { cancel(); _ = cmd.Wait() })
-	for end := time.Now().Add(30 * time.Second); ; {
-		c, err := net.Dial("tcp", at.String())
-		if err == nil {
-			c.Close()
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%s does not listen: %v", program, err)
-		}
-		<-time.After(50 * time.Millisecond)
-	}
-	to := &url.URL{Scheme: "http", Host: at.String()}
-	// What is signed has the name of the host in it, so that stays as the client has sent it.
-	return &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(to); r.Out.Host = r.In.Host }}
 }
