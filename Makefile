@@ -120,6 +120,7 @@ soak: test-soak crash sim torture ## as root, for about an hour: test-soak, cras
 
 .PHONY: test-soak
 test-soak: deps ## the tests with the build tag soak
+	@scripts/s3-servers || true # only TestK41RealServers fails without them
 	$(SOAK) -p 1 -count=1 -timeout 60m $$(scripts/tagged soak)
 
 # Metadata members, what crosses the test of a torture, and an emulated guest have to be in time. What only computes
@@ -222,16 +223,23 @@ test-crash: ## 60,000 of them, from the commit's seed on; power cuts at each ste
 	$(SYSTEM) -count=1 -timeout 0 ./logstore -run '^TestCrashAtEachStepOfCleaning$$'
 
 VERSITYGW_VERSION := v1.8.0
-VERSITYGW         := $(TOOLS)/versitygw-$(VERSITYGW_VERSION)
+VERSITYGW         := $(SEXTANT_CACHE)/bin/versitygw-$(VERSITYGW_VERSION)
+
+# It runs the tests of integration/backup, which need versitygw.
+test-race: $(VERSITYGW)
+
+.PHONY: s3-servers
+s3-servers: $(VERSITYGW) ## build versitygw; install MinIO, SeaweedFS and Garage with micromamba, unless they are on PATH
+	@scripts/s3-servers
 
 .PHONY: backup-check
 backup-check: $(VERSITYGW) ## a minute (SECONDS) of writes over a real S3 server that errs and is away (AWAY); random seconds, snapshots and a lost cluster are restored
 	$(SYSTEM) -count=1 -v -timeout 60m ./integration/backup -backup.time=$(or $(SECONDS),60)s -backup.away=$(or $(AWAY),0s) -backup.versitygw=$(VERSITYGW) | grep -v '^=== '
 
 $(VERSITYGW):
-	@mkdir -p $(TOOLS) && work=$$(mktemp -d $(TOOLS)/build.XXXXXX) && trap 'rm -rf "$$work"' EXIT && \
+	@mkdir -p $(@D) && work=$$(mktemp -d $(@D)/build.XXXXXX) && trap 'rm -rf "$$work"' EXIT && \
 	echo "building versitygw $(VERSITYGW_VERSION)" && \
-	GOBIN="$$work" GOFLAGS= $(GO) install github.com/versity/versitygw/cmd/versitygw@$(VERSITYGW_VERSION) && \
+	GOBIN="$$work" GOFLAGS=-trimpath $(GO) install github.com/versity/versitygw/cmd/versitygw@$(VERSITYGW_VERSION) && \
 	mv "$$work/versitygw" $@
 
 .PHONY: torture
