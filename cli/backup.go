@@ -1,7 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -15,15 +19,15 @@ import (
 func backupCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "backup",
-		Usage: "look at the continuous backup, and read volumes out of it",
+		Usage: "inspect, verify and restore from the continuous backup",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Usage: "list the volumes that a store has, and which times of them can be had",
+				Name: "list", Usage: "list the volumes in a store, and the times they can be restored to",
 				Flags:  adminFlags(storeFlag()),
 				Action: fromStore(nil, listBackups),
 			},
 			{
-				Name: "verify", ArgsUsage: "VOLUME", Usage: "read all that a store has of a volume, and name what is damaged or gone",
+				Name: "verify", ArgsUsage: "VOLUME", Usage: "read a volume's whole backup, and report what is damaged or missing",
 				Flags:  adminFlags(storeFlag()),
 				Action: fromStore([]string{"VOLUME"}, verifyBackup),
 			},
@@ -32,6 +36,7 @@ func backupCommand() *cli.Command {
 				Flags: adminFlags(
 					storeFlag(),
 					stringFlag("time", "now", times.Forms),
+					pointFlag(),
 					stringFlag("to", "", "the image's file, which must not exist; - is standard output"),
 					withFlag(),
 					boolFlag("damaged-as-zeroes", "write the image even if the store has lost some of its blocks: these are zeroes, and are named"),
@@ -53,8 +58,14 @@ func backupCommand() *cli.Command {
 			},
 			gcCommand(),
 			{
-				Name: "delete", ArgsUsage: "VOLUME", Usage: "delete all that a store has of a volume that is no more",
-				Flags: adminFlags(storeFlag(), boolFlag("force", "even if the volume is there")), Action: withBackup([]string{"VOLUME"}, deleteBackup),
+				Name: "delete", ArgsUsage: "VOLUME", Usage: "delete the backup of a deleted volume, with its snapshots",
+				Description: "With --cluster and --force instead of VOLUME, it deletes all backups of another cluster, such as a drill's.",
+				Flags: adminFlags(
+					storeFlag(),
+					boolFlag("force", "even if the volume still exists, or is another cluster's"),
+					&cli.StringFlag{Name: "cluster", Usage: "the id of another cluster, whose backups are all deleted"},
+				),
+				Action: deleteBackups,
 			},
 		},
 	}
@@ -68,36 +79,61 @@ type savedJSON struct {
 	First   *time.Time `json:"first"`
 	Last    *time.Time `json:"last"`
 	Moments int        `json:"moments"`
-	Deleted bool       `json:"deleted"` // the cluster has it no more, or it is another one's
+	Deleted bool       `json:"deleted"`         // the volume was deleted, or is another cluster's
+	Lost    string     `json:"lost,omitempty"`  // a missing or damaged object that ends the history
+	Error   string     `json:"error,omitempty"` // why the backup could not be read completely
 }
 
 func listBackups(ctx context.Context, c *cli.Context, r *restore.Client) error {
 	volumes, err := r.List(ctx)
-	if err != nil {
+	if !restore.Partial(err) {
 		return err
 	}
 	all := []savedJSON{}
 	for _, v := range volumes {
-		j := savedJSON{Cluster: v.Cluster.String(), ID: v.ID.String(), Name: v.Name, Deleted: v.Deleted}
+		j := savedJSON{Cluster: v.At.Cluster.String(), ID: v.At.ID.String(), Name: v.Name, Deleted: v.Deleted, Lost: string(v.Lost.Key)}
 		if v.Points > 0 {
 			j.First, j.Last, j.Moments, j.Size = &v.First, &v.Last, v.Points, uint64(v.Size)
 		}
+		if v.Err != nil {
+			j.Error = v.Err.Error()
+		}
 		all = append(all, j)
 	}
-	return show(c, all, func(w *tabwriter.Writer) {
-		row(w, "VOLUME", "ID", "SIZE", "FROM", "TO", "MOMENTS")
-		for _, j := range all {
-			from, to := "–", "–"
-			if j.First != nil {
-				from, to = times.Column(*j.First), times.Column(*j.Last)
-			}
-			cells := []any{j.Name, j.ID, block.ByteCount(j.Size), from, to, j.Moments}
-			if j.Deleted {
-				cells = append(cells, "deleted, or of another cluster")
-			}
-			row(w, cells...)
+	return errors.Join(err, show(c, all, func(w *tabwriter.Writer) { backupTable(w, all) }))
+}
+
+// backupTable prints the list of backups. It has a column for the cluster if there are several.
+func backupTable(w *tabwriter.Writer, all []savedJSON) {
+	several := slices.ContainsFunc(all, func(j savedJSON) bool { return j.Cluster != all[0].Cluster })
+	line := func(name, id, cluster string, rest ...any) {
+		cells := []any{name, id}
+		if several {
+			cells = append(cells, cluster)
 		}
-	})
+		row(w, append(cells, rest...)...)
+	}
+	line("VOLUME", "ID", "CLUSTER", "SIZE", "FROM", "TO", "MOMENTS")
+	for _, j := range all {
+		cells := []any{block.ByteCount(j.Size), "–", "–", j.Moments}
+		if j.First != nil {
+			cells[1], cells[2] = times.Column(*j.First), times.Column(*j.Last)
+		}
+		var notes []string
+		switch {
+		case j.Error != "":
+			notes = append(notes, "cannot be read completely")
+		case j.Lost != "":
+			notes = append(notes, "later writes are lost")
+		}
+		if j.Deleted {
+			notes = append(notes, "deleted, or of another cluster")
+		}
+		if notes != nil {
+			cells = append(cells, strings.Join(notes, "; "))
+		}
+		line(cmp.Or(j.Name, "–"), j.ID, j.Cluster, cells...)
+	}
 }
 
 type faultJSON struct {
@@ -126,33 +162,58 @@ func verifyBackup(ctx context.Context, c *cli.Context, r *restore.Client) error 
 		}
 		faults = append(faults, j)
 	}
-	err = show(c, faults, func(w *tabwriter.Writer) {
+	for _, f := range v.Snapshots {
+		faults = append(faults, faultJSON{Object: string(f.Key), Error: f.Err.Error()})
+	}
+	if v.Intact() {
+		did(c, "the backup of volume %s is whole: %s in %s", v.Name, human(v.Bytes), r.Store)
+	}
+	return errors.Join(v.Err(), show(c, faults, func(w *tabwriter.Writer) {
 		for _, f := range faults {
 			row(w, f.Object, f.Error)
 		}
-	})
-	if err == nil && len(faults) > 0 {
-		first := faults[0].Since
-		for _, f := range faults {
-			if f.Since != nil && (first == nil || f.Since.Before(*first)) {
-				first = f.Since
-			}
-		}
-		if first == nil {
-			return block.Errorf(block.Corrupt, "%s of the backup of volume %s cannot be read", block.Counted(len(faults), "object"), v.Name)
-		}
-		return block.Errorf(block.Corrupt, "%s of the backup of volume %s cannot be read: moments before %s are whole, later ones may lack blocks",
-			block.Counted(len(faults), "object"), v.Name, times.Format(*first))
-	}
-	did(c, "the backup of volume %s is whole: %s in %s", v.Name, human(v.Bytes), r.Store)
-	return err
+	}))
 }
 
-func deleteBackup(ctx context.Context, c *cli.Context, r *restore.Client) error {
-	d, err := r.Delete(ctx, c.Args().First(), c.Bool("force"))
-	if err != nil {
-		return err
+// deletedJSON is a backup that was deleted.
+type deletedJSON struct {
+	Volume  string `json:"volume"`
+	ID      string `json:"id"`
+	Objects int    `json:"objects"`
+}
+
+// deleteBackups is 'backup delete'.
+func deleteBackups(c *cli.Context) error {
+	if !c.IsSet("cluster") {
+		return withBackup([]string{"VOLUME"}, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
+			d, err := r.Delete(ctx, c.Args().First(), c.Bool("force"))
+			if err != nil {
+				return err
+			}
+			return showDeleted(c, []restore.Deleted{d})
+		})(c)
 	}
-	did(c, "the backup of volume %s was deleted: %s", d.Volume, block.Counted(d.Objects, "object"))
-	return nil
+	cluster, err := block.ParseClusterID(c.String("cluster"))
+	if err != nil {
+		return usagef(c, "--cluster %q is not a cluster's id. 'sextant backup list' shows the ids", c.String("cluster"))
+	}
+	if !c.Bool("force") {
+		return usagef(c, "this deletes all backups and snapshots of cluster %v. If that cluster no longer needs them, add --force", cluster)
+	}
+	return withBackup(nil, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
+		deleted, err := r.DeleteCluster(ctx, cluster)
+		if err != nil && deleted == nil {
+			return err
+		}
+		return errors.Join(err, showDeleted(c, deleted))
+	})(c)
+}
+
+func showDeleted(c *cli.Context, deleted []restore.Deleted) error {
+	all := []deletedJSON{}
+	for _, d := range deleted {
+		did(c, "the backup of volume %s was deleted: %s", d.Volume, block.Counted(d.Objects, "object"))
+		all = append(all, deletedJSON{d.Volume, d.ID.String(), d.Objects})
+	}
+	return show(c, all, func(*tabwriter.Writer) {})
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"text/tabwriter"
@@ -51,14 +52,14 @@ func ageBackups(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		return err
 	}
 	found, err := restoreClient(c, m, s).GC(ctx, plan.Keep, c.Bool("dry-run"))
-	if err != nil {
+	if !restore.Partial(err) {
 		return err
 	}
 	all := []agingJSON{}
 	for _, a := range found {
 		all = append(all, agingJSON{a.Volume, a.ID.String(), uint64(a.Bytes), uint64(a.Condemned), a.Until, a.Moments, a.Forgotten, a.Deleted, a.Whole})
 	}
-	return show(c, all, func(w *tabwriter.Writer) {
+	return errors.Join(err, show(c, all, func(w *tabwriter.Writer) {
 		row(w, "VOLUME", "IN THE STORE", "NOT NEEDED", "DELETED BY", "MOMENTS", "TOO OLD", "")
 		for _, j := range all {
 			until, note := "–", ""
@@ -75,7 +76,7 @@ func ageBackups(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 			}
 			row(w, j.Volume, human(block.ByteCount(j.Bytes)), human(block.ByteCount(j.Condemned)), until, j.Moments, j.Forgotten, note)
 		}
-	})
+	}))
 }
 
 // ageDaily has a gateway look once a day for backups of deleted volumes that are too old. Several gateways

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"time"
@@ -20,12 +21,14 @@ import (
 
 func restoreVolumeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "restore", Usage: "make a new volume from the backup of one, as it was at a time", ArgsUsage: "SOURCE NEW",
-		Description: "SOURCE is a volume's name or id, or VOLUME@SNAPSHOT; it need not exist any more. The new volume can be used at\n" +
-			"once, if SOURCE is in the cluster's own backup. It takes its data over from then on. From another store,\n" +
-			"or another cluster, and for moments that are not kept for long, the command brings all over first.",
+		Name: "restore", Usage: "create a volume from a backup, as it was at a time or in a snapshot", ArgsUsage: "SOURCE NEW",
+		Description: "SOURCE is a volume's name or id, or VOLUME@SNAPSHOT. It may have been deleted. If it is in the cluster's own\n" +
+			"backup, the new volume can be used at once, and copies its data while it is attached. From another store\n" +
+			"or cluster, and for old restore points, the command copies all data first.",
 		Flags: adminFlags(
 			stringFlag("time", "now", times.Forms),
+			pointFlag(),
+			copiesFlag(),
 			wholeFlag(),
 			clusterLostFlag(),
 			storeFlag(),
@@ -37,9 +40,9 @@ func restoreVolumeCommand() *cli.Command {
 
 func wholeFlag() cli.Flag { return boolFlag("whole", "return when the volume has all its data") }
 
-// clusterLostFlag has a volume be bound to another cluster's backup (K24).
+// clusterLostFlag lets a volume depend on another cluster's backup (K24).
 func clusterLostFlag() cli.Flag {
-	return boolFlag("cluster-lost", "the cluster that had the volume is lost for good, and deletes nothing: use the new volume at once")
+	return boolFlag("cluster-lost", "the volume's cluster is permanently lost, and deletes nothing: make the new volume usable at once")
 }
 
 func restoreVolume(ctx context.Context, c *cli.Context, r *restore.Client) error {
@@ -47,6 +50,8 @@ func restoreVolume(ctx context.Context, c *cli.Context, r *restore.Client) error
 	if err != nil {
 		return err
 	}
+	ctx, stop := untilHangup(ctx)
+	defer stop()
 	made, err := r.Restore(ctx, ref, c.Args().Get(1), restoreOptions(c))
 	if err != nil {
 		return err
@@ -55,23 +60,25 @@ func restoreVolume(ctx context.Context, c *cli.Context, r *restore.Client) error
 }
 
 func showRestored(c *cli.Context, r restore.Restored) error {
-	did(c, "volume %s has volume %s as it was at %s", r.Volume.Name, r.From.Name, times.Format(r.From.Moment.Time))
-	return showVolume(c, r.Volume)
+	did(c, "volume %s has volume %s as it was at %s", r.Volume.Name, r.From.Name, times.Format(r.From.Time()))
+	return errors.Join(showVolume(c, r.Volume), r.From.Degraded())
 }
 
 func cloneCommand() *cli.Command {
 	return &cli.Command{
-		Name: "clone", Usage: "make a copy of a volume that can be written to, at once", ArgsUsage: "SOURCE NEW",
-		Description: "SOURCE is a volume, as it is now, or VOLUME@SNAPSHOT, or VOLUME@TIME. The copy takes its data over from its first use on.",
-		Flags:       adminFlags(wholeFlag(), clusterLostFlag(), storeFlag(), withFlag()),
+		Name: "clone", Usage: "create a writable copy of a volume, usable at once", ArgsUsage: "SOURCE NEW",
+		Description: "SOURCE is a volume, as it is now, or VOLUME@SNAPSHOT, or VOLUME@TIME. The copy fetches its data while it is attached.",
+		Flags:       adminFlags(pointFlag(), copiesFlag(), wholeFlag(), clusterLostFlag(), storeFlag(), withFlag()),
 		Action:      withBackup([]string{"SOURCE", "NEW"}, cloneVolume),
 	}
 }
 
 func cloneVolume(ctx context.Context, c *cli.Context, r *restore.Client) error {
-	if strings.Contains(c.Args().First(), "@") {
+	if strings.Contains(c.Args().First(), "@") || c.IsSet("point") {
 		return restoreVolume(ctx, c, r)
 	}
+	ctx, stop := untilHangup(ctx)
+	defer stop()
 	made, err := r.Clone(ctx, c.Args().First(), c.Args().Get(1), restoreOptions(c))
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/upload"
 	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume/holder"
@@ -64,6 +66,7 @@ func restoreClient(c *cli.Context, m *metadata.Client, s objstore.Store) *restor
 	r := &restore.Client{
 		Store: s, Clock: clock.Real(),
 		Notify:     func(message string) { did(c, "%s", message) },
+		Warn:       func(message string) { fmt.Fprintf(c.App.ErrWriter, "warning: %s\n", message) },
 		Secrets:    func() ([]holder.Holder, error) { return secretsWith(c) },
 		NoTimeFlag: c.Command != nil && c.Command.Name == "clone",
 	}
@@ -84,16 +87,36 @@ func restoreClient(c *cli.Context, m *metadata.Client, s objstore.Store) *restor
 	return r
 }
 
-func restoreOptions(c *cli.Context) restore.Options {
-	return restore.Options{Whole: c.Bool("whole"), ClusterLost: c.Bool("cluster-lost")}
+func pointFlag() cli.Flag {
+	return &cli.Uint64Flag{Name: "point", Usage: "a restore point's number, instead of a time; an error names the choices if a time is ambiguous", DefaultText: "none"}
 }
 
-// parseRef parses VOLUME with --time, VOLUME@TIME or VOLUME@SNAPSHOT.
+func copiesFlag() cli.Flag {
+	return &cli.IntFlag{Name: "copies", Usage: "copies of each protection group", DefaultText: "as many as the source has"}
+}
+
+func restoreOptions(c *cli.Context) restore.Options {
+	o := restore.Options{Whole: c.Bool("whole"), ClusterLost: c.Bool("cluster-lost")}
+	if c.IsSet("copies") {
+		o.Quorum = quorums(c)
+	}
+	return o
+}
+
+// parseRef parses VOLUME with --time or --point, VOLUME@TIME or VOLUME@SNAPSHOT.
 func parseRef(c *cli.Context, source string) (restore.Ref, error) {
 	name, text, given := strings.Cut(source, "@")
-	ref := restore.Ref{Volume: name, Snapshot: text}
-	if given && c.IsSet("time") {
+	ref := restore.Ref{Volume: name, Snapshot: text, Point: pack.MomentNumber(c.Uint64("point"))}
+	switch {
+	case given && c.IsSet("time"):
 		return ref, usagef(c, "%s and --time both name a moment: give one of them", source)
+	case !c.IsSet("point"):
+	case given || c.IsSet("time"):
+		return ref, usagef(c, "--point names a restore point by itself: give no time or snapshot with it")
+	case ref.Point == 0:
+		return ref, usagef(c, "restore points are numbered from 1")
+	default:
+		return ref, nil
 	}
 	if !given {
 		text = c.String("time")
@@ -101,7 +124,7 @@ func parseRef(c *cli.Context, source string) (restore.Ref, error) {
 	began := time.Now()
 	at, err := parseTime(text, began)
 	if err == nil {
-		ref.Time, ref.Now = at, !at.Before(began)
+		ref.Time, ref.Now = at, at.Equal(began)
 	} else if !given || metadata.CheckSnapshotName(text) != nil {
 		return ref, usageError{commandPath(c), err}
 	}

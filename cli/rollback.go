@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -16,15 +17,15 @@ import (
 func rollbackCommand() *cli.Command {
 	return &cli.Command{
 		Name: "rollback", ArgsUsage: "VOLUME", Usage: "put a volume back to what it was at a time, or in a snapshot: VOLUME@NAME",
-		Description: "Nobody may use the volume. What it has now stays, as VOLUME-until-DATE-TIME.",
-		Flags:       adminFlags(&cli.StringFlag{Name: "time", Usage: times.Forms, EnvVars: env("time")}, clusterLostFlag(), storeFlag(), withFlag()),
+		Description: "The volume must be detached. Its current state is kept as the volume VOLUME-until-DATE-TIME.",
+		Flags:       adminFlags(&cli.StringFlag{Name: "time", Usage: times.Forms, EnvVars: env("time")}, pointFlag(), copiesFlag(), clusterLostFlag(), storeFlag(), withFlag()),
 		Action:      adminFor([]string{"VOLUME"}, rollbackVolume),
 	}
 }
 
 func rollbackVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	source := c.Args().First()
-	if !strings.Contains(source, "@") && !c.IsSet("time") {
+	if !strings.Contains(source, "@") && !c.IsSet("time") && !c.IsSet("point") {
 		return usagef(c, "back to when? Give --time, or VOLUME@SNAPSHOT")
 	}
 	ref, err := parseRef(c, source)
@@ -32,11 +33,13 @@ func rollbackVolume(ctx context.Context, c *cli.Context, m *metadata.Client) err
 		return err
 	}
 	return runBackup(ctx, c, m, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
+		ctx, stop := untilHangup(ctx)
+		defer stop()
 		back, err := r.Rollback(ctx, ref, restoreOptions(c))
 		if err != nil {
 			return err
 		}
-		return show(c, rolledBackJSON{back.Former, back.From.Moment.Time, back.Volume.Name}, func(*tabwriter.Writer) {})
+		return errors.Join(show(c, rolledBackJSON{back.Former, back.From.Time(), back.Volume.Name}, func(*tabwriter.Writer) {}), back.From.Degraded())
 	})
 }
 

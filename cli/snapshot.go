@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -14,12 +15,12 @@ import (
 )
 
 func snapshotCommand() *cli.Command {
-	return &cli.Command{Name: "snapshot", Usage: "give moments of volumes a name, so that they stay", Subcommands: []*cli.Command{
-		{Name: "create", ArgsUsage: "VOLUME@NAME", Usage: "name a volume's state of now, or of an earlier time",
-			Flags: adminFlags(stringFlag("time", "now", times.Forms), withFlag()), Action: adminFor([]string{"VOLUME@NAME"}, createSnapshot)},
-		{Name: "list", ArgsUsage: "[VOLUME]", Usage: "list the snapshots that a store has, also of volumes that are no more",
+	return &cli.Command{Name: "snapshot", Usage: "name restore points, so that they are kept", Subcommands: []*cli.Command{
+		{Name: "create", ArgsUsage: "VOLUME@NAME", Usage: "name a volume's current state, or an earlier one",
+			Flags: adminFlags(stringFlag("time", "now", times.Forms), pointFlag(), withFlag()), Action: adminFor([]string{"VOLUME@NAME"}, createSnapshot)},
+		{Name: "list", ArgsUsage: "[VOLUME]", Usage: "list the snapshots in a store, including those of deleted volumes",
 			Flags: adminFlags(storeFlag()), Action: listSnapshots},
-		{Name: "delete", ArgsUsage: "VOLUME@NAME", Usage: "let a snapshot go", Flags: adminFlags(), Action: adminFor([]string{"VOLUME@NAME"}, deleteSnapshot)},
+		{Name: "delete", ArgsUsage: "VOLUME@NAME", Usage: "delete a snapshot", Flags: adminFlags(), Action: adminFor([]string{"VOLUME@NAME"}, deleteSnapshot)},
 	}}
 }
 
@@ -40,17 +41,15 @@ func createSnapshot(ctx context.Context, c *cli.Context, m *metadata.Client) err
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	if _, err := parseTime(name, began); err == nil {
-		return usagef(c, "%q is a time: %s@%s would not tell which is meant; give the snapshot another name", name, volume, name)
+	if _, err := parseTime(name, time.Now()); err == nil {
+		return usagef(c, "%q is a time, so %s@%s would be ambiguous. Give the snapshot another name", name, volume, name)
 	}
-	when, err := parseTime(c.String("time"), began)
+	ref, err := parseRef(c, volume)
 	if err != nil {
-		return usageError{commandPath(c), err}
+		return err
 	}
-	ref := restore.Ref{Volume: volume}
-	if c.IsSet("time") && c.String("time") != "now" {
-		ref.Time, ref.Now = when, !when.Before(began)
+	if c.String("time") == "now" {
+		ref.Time = time.Time{} // take a new restore point
 	}
 	return runBackup(ctx, c, m, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
 		n, err := r.CreateSnapshot(ctx, ref, name)
@@ -83,19 +82,19 @@ func listSnapshots(c *cli.Context) error {
 	}
 	return fromStore(args, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
 		found, err := r.Snapshots(ctx, c.Args().First())
-		if err != nil {
+		if !restore.Partial(err) {
 			return err
 		}
 		all := []snapshotJSON{}
 		for _, n := range found {
 			all = append(all, toSnapshotJSON(n))
 		}
-		return show(c, all, func(w *tabwriter.Writer) {
+		return errors.Join(err, show(c, all, func(w *tabwriter.Writer) {
 			row(w, "SNAPSHOT", "TIME")
 			for _, n := range all {
 				row(w, n.Volume+"@"+n.Name, times.Column(n.Time))
 			}
-		})
+		}))
 	})(c)
 }
 
@@ -110,6 +109,6 @@ func deleteSnapshot(ctx context.Context, c *cli.Context, m *metadata.Client) err
 			return err
 		}
 		did(c, "snapshot %s@%s was deleted", n.Volume, name)
-		return nil
+		return show(c, toSnapshotJSON(n), func(*tabwriter.Writer) {})
 	})
 }

@@ -14,7 +14,8 @@ import (
 // Summary describes a history in a few numbers.
 type Summary struct {
 	Name string
-	Size block.ByteCount
+	// Size is what the history takes in the store. VolumeSize is the size at its last restore point.
+	Size, VolumeSize block.ByteCount
 	// Count is the number of complete restore points. First and Last are when the oldest and the
 	// newest were taken.
 	Count       int
@@ -40,7 +41,7 @@ func (s *Summary) addPoint(m pack.Moment) {
 	s.add(p)
 }
 
-// Summary summarizes the history. It makes requests only for runs that contain a gap.
+// Summary summarizes the history. It makes requests only for runs that contain a gap, or that end the history.
 func (h *History) Summary() (Summary, error) {
 	s := Summary{Name: h.name, Size: h.Size(), Lost: h.lost, Fallback: h.fallback}
 	for _, l := range h.layers {
@@ -50,7 +51,12 @@ func (h *History) Summary() (Summary, error) {
 			return Summary{}, err
 		}
 	}
-	return s, nil
+	if s.Count == 0 {
+		return s, nil
+	}
+	last, err := h.Last()
+	s.VolumeSize = last.Size
+	return s, err
 }
 
 // Summarize summarizes a volume's history from its manifest, and the first and last pack of each
@@ -110,6 +116,9 @@ func (p *Packs) summarizeState(ctx context.Context, v Volume, state *State) (Sum
 	last, err := p.open(ctx, v, pack.Log, state.Log[len(state.Log)-1])
 	if err == nil {
 		s.Name = last.VolumeName
+		for _, m := range last.Moments {
+			s.VolumeSize = m.Size
+		}
 	}
 	return s, err
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -18,11 +19,16 @@ import (
 
 // Metadata is the part of *metadata.Client that commands use.
 type Metadata interface {
+	client.Invoker
 	ClusterInfo(ctx context.Context) (metadata.ClusterInfo, error)
 	Settings(ctx context.Context) ([]metadata.SettingInForce, error)
 	Quotas(ctx context.Context) ([]metadata.Quota, error)
 	Volume(ctx context.Context, nameOrID string) (metadata.Volume, error)
 	Volumes(ctx context.Context) ([]metadata.Volume, error)
+	DeletedVolume(ctx context.Context, nameOrID string) (metadata.Volume, error)
+	Nodes(ctx context.Context) ([]metadata.Node, error)
+	ChangeVolume(ctx context.Context, nameOrID string, to metadata.VolumeChange) (metadata.Volume, error)
+	ChangeAccess(ctx context.Context, nameOrID string, change metadata.AccessChange) (metadata.Volume, error)
 	CreateVolume(ctx context.Context, s metadata.VolumeSpec) (metadata.Volume, error)
 	RenameVolume(ctx context.Context, nameOrID, name string) (metadata.Volume, error)
 	ReplaceVolume(ctx context.Context, nameOrID, name, former string) (metadata.Volume, error)
@@ -41,8 +47,10 @@ type Client struct {
 	Clock clock.Clock
 	// Rand is the source of volume IDs and pack writers. The default is rand.Uint64.
 	Rand func() uint64
-	// Notify receives progress messages and warnings. It may be nil.
+	// Notify receives messages about progress. It may be nil.
 	Notify func(message string)
+	// Warn receives warnings: the result may not be what the user expects. The default is Notify.
+	Warn func(message string)
 	// Secrets returns what unlocks encrypted volumes. It may be nil.
 	Secrets func() ([]holder.Holder, error)
 	// WhileOpen opens a detached volume with its backup running, and calls f.
@@ -76,6 +84,14 @@ func (c *Client) notify(format string, args ...any) {
 	}
 }
 
+func (c *Client) warn(format string, args ...any) {
+	if c.Warn == nil {
+		c.notify(format, args...)
+		return
+	}
+	c.Warn(fmt.Sprintf(format, args...))
+}
+
 func (c *Client) random() uint64 {
 	if c.Rand != nil {
 		return c.Rand()
@@ -104,14 +120,31 @@ func (c *Client) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// isOwnStore reports whether a store is where the cluster backs its volumes up to: so all gateways can
-// read it.
+// withTimeout is context.WithTimeout on the client's clock.
+func (c *Client) withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		_ = c.sleep(ctx, d) // either way the context ends
+		cancel()
+	}()
+	return ctx, cancel
+}
+
+// cleanupContext returns a context for undoing the work of a command whose own context may have ended.
+func (c *Client) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return c.withTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+}
+
+// isOwnStore reports whether the store is the cluster's backup store, which all gateways can read.
 func (c *Client) isOwnStore(ctx context.Context) (bool, error) {
+	if c.Meta == nil {
+		return false, nil
+	}
 	all, err := c.Meta.Settings(ctx)
 	for _, x := range all {
 		if x.Name == setting.Backup.Name {
 			at, wrong := objstore.ParseAddress(x.Text)
-			return wrong == nil && at.String() == c.Store.String(), nil
+			return x.Text == c.Store.String() || wrong == nil && at.String() == c.Store.String(), nil
 		}
 	}
 	return false, err

@@ -12,8 +12,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/pack"
-	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
 // ClusterVolume is what became of one volume.
@@ -37,15 +35,14 @@ type ClusterOptions struct {
 
 // RestoreCluster restores all volumes of a cluster. If some fail, it returns both the results and an error.
 func (c *Client) RestoreCluster(ctx context.Context, o ClusterOptions) ([]ClusterVolume, error) {
-	at, _ := c.when(Ref{Time: o.Time})
-	all, err := c.All(ctx)
-	if err != nil {
+	all, err := c.List(ctx)
+	if !Partial(err) {
 		return nil, err
 	}
 	if all, err = c.ofCluster(o.Cluster, all); err != nil {
 		return nil, err
 	}
-	r := clusterRestore{c: c, o: o, at: at, made: map[string]bool{}}
+	r := clusterRestore{c: c, o: o, made: map[string]bool{}}
 	results := []ClusterVolume{}
 	failed, behind := 0, 0
 	for _, v := range all {
@@ -74,18 +71,19 @@ func (c *Client) RestoreCluster(ctx context.Context, o ClusterOptions) ([]Cluste
 type clusterRestore struct {
 	c    *Client
 	o    ClusterOptions
-	at   time.Time
 	made map[string]bool // by the names that they had
 }
 
 // restore makes a volume anew, and says what became of it.
-func (r *clusterRestore) restore(ctx context.Context, v Backup) ClusterVolume {
+func (r *clusterRestore) restore(ctx context.Context, s Summary) ClusterVolume {
+	v := s.Backup
 	j := ClusterVolume{Volume: v.Name, Source: v.At.ID.String()}
 	if now, err := r.c.Meta.Volume(ctx, j.Source); err == nil && !now.Deleting && r.o.Time.IsZero() {
 		return r.there(now.Name, v, j)
 	}
 	name := cmp.Or(v.Name, j.Source)
-	moment, err := r.moment(v, &j)
+	p, err := r.point(ctx, v, &j)
+	moment := p.Moment
 	var restored metadata.Volume
 	if err == nil {
 		if r.made[name] { // it had the name before: a rollback, or a volume made anew
@@ -99,7 +97,7 @@ func (r *clusterRestore) restore(ctx context.Context, v Backup) ClusterVolume {
 		case err == nil:
 			err = block.Errorf(block.Exists, "the cluster has a volume of that name")
 		case errors.Is(err, block.NotFound):
-			restored, err = r.c.Create(ctx, Point{v, moment}, name, r.o.Options)
+			restored, err = r.c.Create(ctx, p, name, r.o.Options)
 		}
 	}
 	if err != nil {
@@ -128,39 +126,39 @@ func (r *clusterRestore) there(name string, v Backup, j ClusterVolume) ClusterVo
 	return j
 }
 
-// moment is what v is made from. What is lost after it goes into j.
-func (r *clusterRestore) moment(v Backup, j *ClusterVolume) (pack.Moment, error) {
-	moment, err := momentOf(v, r.at)
-	lost := r.c.behindLoss(v)
-	if lost != nil && errors.Is(err, view.ErrNone) {
-		err = lost
+// point returns what v is restored from. What is lost after it goes into j.
+func (r *clusterRestore) point(ctx context.Context, v Backup, j *ClusterVolume) (p Point, err error) {
+	if p.Backup, err = r.c.Open(ctx, v); err != nil {
+		return p, err
 	}
+	last, err := p.History.Last()
+	lost := r.c.lostTail(p.Backup)
 	if err != nil {
-		return moment, err
+		return p, cmp.Or(lost, err)
 	}
-	j.At = &moment.Time
-	if lost != nil && endsBefore(v, moment, r.at) {
-		j.Lost = string(v.History.Lost().Key)
-	} else if v.History.LostAfter(moment, r.at) {
+	at := r.o.Time
+	if p.Moment = last; !at.IsZero() {
+		if p.Moment, err = r.c.lookup(ctx, p.Backup, at); err != nil {
+			return p, err
+		}
+	}
+	j.At = &p.Moment.Time
+	if lost != nil && p.Moment.Number == last.Number && (at.IsZero() || at.After(p.Time())) {
+		j.Lost = string(p.History.Lost().Key)
+	} else if p.History.LostAfter(p.Moment, at) {
 		j.Lost = "all that was written up to the next moment that it has"
 	}
-	return moment, nil
+	return p, nil
 }
 
 // ofCluster keeps the volumes of the one cluster that is meant, those that were written last first:
 // of several with one name the last one gets it.
-func (c *Client) ofCluster(want string, all []Backup) ([]Backup, error) {
-	last := func(v Backup) time.Time {
-		if m := v.History.Moments(); len(m) > 0 {
-			return m[len(m)-1].Time
-		}
-		return time.Time{}
-	}
-	slices.SortStableFunc(all, func(a, b Backup) int { return last(b).Compare(last(a)) })
+func (c *Client) ofCluster(want string, all []Summary) ([]Summary, error) {
+	slices.SortStableFunc(all, func(a, b Summary) int { return b.Last.Compare(a.Last) })
 	var clusters, shown []string // the one that was written last first
 	for _, v := range all {
 		if id := v.At.Cluster.String(); !slices.Contains(clusters, id) {
-			clusters, shown = append(clusters, id), append(shown, id+", written last at "+times.Format(last(v)))
+			clusters, shown = append(clusters, id), append(shown, id+", written last at "+times.Format(v.Last))
 		}
 	}
 	switch {
@@ -171,7 +169,7 @@ func (c *Client) ofCluster(want string, all []Backup) ([]Backup, error) {
 	case want != "" && !slices.Contains(clusters, want):
 		return nil, usagef("%s has no backup of cluster %s; it has %s", c.Store, want, strings.Join(clusters, ", "))
 	case want != "":
-		all = slices.DeleteFunc(all, func(v Backup) bool { return v.At.Cluster.String() != want })
+		all = slices.DeleteFunc(all, func(v Summary) bool { return v.At.Cluster.String() != want })
 	}
 	return all, nil
 }

@@ -1,11 +1,19 @@
 package restore
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/purge"
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
 // Deleted describes a backup that was deleted.
@@ -15,61 +23,244 @@ type Deleted struct {
 	Objects int
 }
 
-// Delete deletes all that the store has of a volume.
+// Delete deletes all that the store has of a volume, including its snapshots. The history need not
+// be readable. force is required for a volume that still exists, or that is another cluster's.
 func (c *Client) Delete(ctx context.Context, nameOrID string, force bool) (Deleted, error) {
-	v, err := c.Find(ctx, nameOrID)
+	b, err := c.locate(ctx, nameOrID, "")
 	if err != nil {
 		return Deleted{}, err
 	}
-	living, err := c.Meta.Volumes(ctx)
-	if err != nil {
-		return Deleted{}, err
+	if found, err := exists(ctx, b.At); err != nil || !found {
+		return Deleted{}, cmp.Or(err, block.Errorf(block.NotFound, "%s has nothing of volume %s", c.Store, b.Name))
 	}
-	all, err := c.All(ctx)
-	if err != nil {
-		return Deleted{}, err
-	}
-	info, err := c.Meta.ClusterInfo(ctx)
-	if err != nil {
-		return Deleted{}, err
-	}
-	if v.At.Cluster != info.Cluster && !force {
-		return Deleted{}, block.Errorf(block.Held, "volume %s (%v) is another cluster's, %v: --force deletes its backup all the same", v.Name, v.At.ID, v.At.Cluster)
-	}
-	if i := slices.IndexFunc(living, func(x metadata.Volume) bool { return x.ID == v.At.ID && !x.Gone() }); i >= 0 && !force {
-		name := living[i].Name
-		if living[i].Deleting {
-			return Deleted{}, block.Errorf(block.Held, "volume %s can be had back still, and this is its backup: delete it for good first, with 'sextant volume delete --now %s'", name, v.At.ID)
+	b.Name = nameOf(ctx, b)
+	if !force {
+		if err := c.needsNoForce(ctx, b); err != nil {
+			return Deleted{}, err
 		}
-		return Deleted{}, block.Errorf(block.Held, "volume %s is there, and this is its backup: leave it out first, with 'sextant volume set %s --backup off', then use --force", name, name)
 	}
-	if err := mayDelete(living, all, v); err != nil {
-		return Deleted{}, err
-	}
-	n, err := c.removeBackup(ctx, v)
+	u, err := c.readUses(ctx, b.At.Cluster)
 	if err != nil {
 		return Deleted{}, err
 	}
-	return Deleted{v.Name, v.At.ID, n}, nil
+	return c.deleteBackup(ctx, b, u, record.Requested)
 }
 
-// mayDelete refuses if another volume was made from this one and needs its backup, or has moments that
-// do. Even --force does not change that: the other one would lose its data.
-func mayDelete(living []metadata.Volume, all []Backup, v Backup) error {
-	needs := func(name, what string) error {
-		return block.Errorf(block.Held, "volume %s was made from volume %s, and %s: use it until it has all its data, or delete it and its backup first", name, v.Name, what)
+// needsNoForce refuses the backup of a volume that exists, can be undeleted, or is another cluster's.
+func (c *Client) needsNoForce(ctx context.Context, b Backup) error {
+	info, err := c.Meta.ClusterInfo(ctx)
+	if err != nil {
+		return err
 	}
-	for _, x := range living {
-		if o := x.Origin; o.Needed() && !x.Gone() && o.Volume == v.At.ID {
-			return needs(x.Name, "takes its data from this backup still")
+	if b.At.Cluster != info.Cluster {
+		return block.Errorf(block.Held, "volume %s (%v) is another cluster's, %v: --force deletes its backup all the same", b.Name, b.At.ID, b.At.Cluster)
+	}
+	switch v, known, err := c.clusterVolume(ctx, b.At.ID); {
+	case !known || v.Gone():
+		return err
+	case v.Deleting:
+		return block.Errorf(block.Held, "volume %s can still be undeleted, and this is its backup. To delete the volume permanently, run: sextant volume delete --now %v", v.Name, v.ID)
+	default:
+		return block.Errorf(block.Held, "volume %s is there, and this is its backup: leave it out first, with 'sextant volume set %s --backup off', then use --force", v.Name, v.Name)
+	}
+}
+
+// uses says which backups need which others.
+type uses struct {
+	children map[block.VolumeID][]Backup         // by origin
+	origins  map[block.VolumeID][]block.VolumeID // by child
+}
+
+// readUses finds out what needs the backups of a cluster. It goes by the records where they are
+// complete, and otherwise reads the histories, a few at a time.
+func (c *Client) readUses(ctx context.Context, cluster block.ClusterID) (*uses, error) {
+	all, err := c.volumes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	state, err := c.clusterState(ctx)
+	if err != nil {
+		return nil, err
+	}
+	recorded := map[block.VolumeID]*record.Record{}
+	if state.Active && state.Adopted && state.ID == cluster {
+		records, err := c.records().Records(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for i := range records {
+			recorded[records[i].Volume] = &records[i]
 		}
 	}
-	for _, x := range all {
-		for _, o := range x.History.Origins() {
-			if o.Volume == v.At.ID {
-				return needs(x.Name, "its own backup has moments that need this one")
-			}
+	origins := make([][]block.VolumeID, len(all))
+	err = each(ctx, all, historiesAtOnce, func(i int) (err error) {
+		r := recorded[all[i].At.ID]
+		if r == nil {
+			origins[i], err = c.originsOf(ctx, &all[i])
+			return err
+		}
+		all[i].Name = r.Name
+		for _, o := range r.Origins {
+			origins[i] = append(origins[i], o.Volume)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("nothing was deleted, because it is unknown which backups need others: %v", err)
+	}
+	u := &uses{children: map[block.VolumeID][]Backup{}, origins: map[block.VolumeID][]block.VolumeID{}}
+	for i, b := range all {
+		u.origins[b.At.ID] = origins[i]
+		for _, o := range origins[i] {
+			u.children[o] = append(u.children[o], b)
+		}
+	}
+	return u, nil
+}
+
+// originsOf returns the volumes that a backup needs, and fills in its name. A history that is not
+// fully readable counts as needing every volume that it was restored from.
+func (c *Client) originsOf(ctx context.Context, b *Backup) (origins []block.VolumeID, err error) {
+	open, err := c.Open(ctx, *b)
+	switch {
+	case errors.Is(err, block.NotFound):
+		return nil, nil
+	case errors.Is(err, block.Unavailable):
+		return nil, err
+	case err == nil:
+		b.Name = open.Name
+		for _, o := range open.History.Origins() {
+			origins = append(origins, o.Volume)
+		}
+		if open.History.Lost().Err == nil && open.Degraded() == nil {
+			return origins, nil
+		}
+	}
+	sources, err := b.At.Sources(ctx)
+	return append(origins, sources...), err
+}
+
+// forget notes that a backup was deleted.
+func (u *uses) forget(id block.VolumeID) {
+	for _, o := range u.origins[id] {
+		u.children[o] = slices.DeleteFunc(u.children[o], func(b Backup) bool { return b.At.ID == id })
+	}
+}
+
+// check refuses a backup that another volume or another backup needs. No flag overrides that.
+func (u *uses) check(b Backup, living []metadata.Volume) error {
+	needed := func(name, why string) error {
+		return block.Errorf(block.Held, "volume %s was made from volume %s, and %s. Use it until it has all its data, or delete it and its backup first", name, b.Name, why)
+	}
+	for i := range living {
+		if v := &living[i]; v.Origin.Needed() && !v.Gone() && v.Origin.Volume == b.At.ID {
+			return needed(v.Name, "still reads from this backup")
+		}
+	}
+	if children := u.children[b.At.ID]; len(children) > 0 {
+		return needed(cmp.Or(children[0].Name, children[0].At.ID.String()), "its own backup needs this one")
+	}
+	return nil
+}
+
+// deleteBackup deletes a backup that nothing needs, and releases its origins.
+func (c *Client) deleteBackup(ctx context.Context, b Backup, u *uses, why record.Deletion) (Deleted, error) {
+	state, err := c.clusterState(ctx)
+	if err != nil {
+		return Deleted{}, err
+	}
+	living, err := c.Meta.Volumes(ctx) // read last, to see a restore that has just finished
+	if err != nil {
+		return Deleted{}, err
+	}
+	if err := u.check(b, living); err != nil {
+		return Deleted{}, err
+	}
+	d := Deleted{Volume: b.Name, ID: b.At.ID}
+	if state.Active && state.ID == b.At.Cluster {
+		d.Objects, err = c.deleteCommitted(ctx, b, state, why)
+	} else if d.Objects, err = purge.Objects(ctx, b.At); err == nil {
+		err = c.releaseOrigins(ctx, b, u.origins[b.At.ID], living)
+	}
+	if err != nil {
+		return Deleted{}, block.Wrap(block.KindOf(err), err, "deleting the backup of volume %s", b.Name)
+	}
+	u.forget(b.At.ID)
+	return d, nil
+}
+
+// deleteCommitted deletes a backup of this cluster. The cluster commits the deletion first, and so
+// orders it against every pin (K37).
+func (c *Client) deleteCommitted(ctx context.Context, b Backup, state record.Cluster, why record.Deletion) (int, error) {
+	records := c.records()
+	r, err := c.recordOf(ctx, b.At)
+	if err == nil && r == nil {
+		err = records.Found(ctx, state.Generation, []block.VolumeID{b.At.ID})
+	}
+	if err != nil {
+		return 0, err
+	}
+	env := purge.Env{Records: records, Gate: owner.NewGate(records, c.Clock), Store: c.Store}
+	env.Publish = func(ctx context.Context) error { return catalog.Publish(ctx, records, c.Store, state.Generation) }
+	return purge.Backup(ctx, env, b.At.ID, why)
+}
+
+// releaseOrigins deletes the pins that a deleted backup held, in a cluster without records. A volume
+// that still reads from its origin keeps the pin.
+func (c *Client) releaseOrigins(ctx context.Context, b Backup, origins []block.VolumeID, living []metadata.Volume) error {
+	own, err := c.isOwnStore(ctx)
+	if !own || slices.ContainsFunc(living, func(v metadata.Volume) bool { return v.ID == b.At.ID && !v.Gone() && v.Origin.Needed() }) {
+		return err
+	}
+	for _, o := range origins {
+		if err := c.Meta.DropOrigin(ctx, o, b.At.ID); err != nil && !errors.Is(err, block.NotFound) {
+			return err
 		}
 	}
 	return nil
+}
+
+// DeleteCluster deletes all backups of another cluster, such as those that a drill has left. It keeps
+// those that a volume or a remaining backup needs. The error may be Failures.
+func (c *Client) DeleteCluster(ctx context.Context, cluster block.ClusterID) ([]Deleted, error) {
+	info, err := c.Meta.ClusterInfo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if cluster == info.Cluster {
+		return nil, usagef("%v is this cluster. Delete its backups one volume at a time", cluster)
+	}
+	left, err := c.volumes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	left = slices.DeleteFunc(left, func(b Backup) bool { return b.At.Cluster != cluster })
+	shared := view.Volume{Store: c.Store, Cluster: cluster} // its catalogs and tokens
+	if found, err := exists(ctx, shared); err != nil || !found && len(left) == 0 {
+		return nil, cmp.Or(err, block.Errorf(block.NotFound, "%s has no backup of cluster %v", c.Store, cluster))
+	}
+	u, err := c.readUses(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	var all []Deleted
+	for len(left) > 0 { // each round frees the origins of what it deletes
+		var failed Failures
+		before := len(left)
+		left = slices.DeleteFunc(left, func(b Backup) bool {
+			b.Name = nameOf(ctx, b)
+			d, err := c.deleteBackup(ctx, b, u, record.Requested)
+			if err != nil {
+				failed = append(failed, Failure{b.At.ID, b.Name, err})
+				return false
+			}
+			all = append(all, d)
+			return true
+		})
+		if len(left) == before {
+			return all, failed
+		}
+	}
+	_, err = purge.Objects(ctx, shared)
+	return all, err
 }

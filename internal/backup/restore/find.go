@@ -4,10 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
@@ -15,122 +20,272 @@ import (
 type Backup struct {
 	At      view.Volume
 	Name    string
-	History *view.History
-	Deleted bool // the cluster was asked, and no longer has the volume
+	History *view.History // nil until it is opened
+	Deleted bool          // the cluster was asked, and no longer has the volume
 }
 
-// All reads the histories of all volumes in a store.
-func (c *Client) All(ctx context.Context) ([]Backup, error) {
-	places, err := view.Volumes(ctx, c.Store)
+// Degraded returns an error if the history was read from an older manifest (K40). A command that
+// used the history does its work, and then fails with that error.
+func (b Backup) Degraded() error { return fallbackError(b.History.Fallback()) }
+
+func fallbackError(f view.Fault) error {
+	if f.Err == nil {
+		return nil
+	}
+	return block.Wrap(block.Corrupt, f.Err, "the newest manifest, %s, is unreadable, so an older one was used", f.Key)
+}
+
+// Open reads the history of a backup. It names the backup after its newest pack if it has no name yet.
+func (c *Client) Open(ctx context.Context, b Backup) (Backup, error) {
+	h, err := view.Open(ctx, b.At)
 	if err != nil {
-		return nil, err
+		return b, err
 	}
-	var all []Backup
-	for _, at := range places {
-		h, err := view.Read(ctx, at)
-		if errors.Is(err, block.NotFound) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, Backup{At: at, Name: h.Name(), History: h})
-	}
-	return all, nil
+	b.History, b.Name = h, cmp.Or(b.Name, h.Name(), b.At.ID.String())
+	return b, nil
 }
 
-func byName(a, b Backup) int { return cmp.Compare(a.Name, b.Name) }
+// Find opens the backup of a volume. If the cluster has a volume of that name, that one is meant.
+func (c *Client) Find(ctx context.Context, nameOrID string) (Backup, error) {
+	b, err := c.locate(ctx, nameOrID, "")
+	if err != nil {
+		return b, err
+	}
+	return c.openLocated(ctx, b)
+}
 
-// findStored is the volume with a name or an id.
-func (c *Client) findStored(ctx context.Context, nameOrID string) (Backup, error) {
-	volumes, err := c.All(ctx)
+// openLocated is Open with advice for a volume that has no packs yet.
+func (c *Client) openLocated(ctx context.Context, b Backup) (Backup, error) {
+	b, err := c.Open(ctx, b)
+	if errors.Is(err, block.NotFound) && c.Meta != nil && !b.Deleted {
+		err = block.Errorf(block.NotFound, "%s has nothing of volume %s yet. To store it, run: sextant backup flush %s", c.Store, b.Name, b.Name)
+	}
+	return b, err
+}
+
+// locate finds a volume's place in the store without opening its history. If several volumes had
+// the name, and only one of them has the given snapshot, it is that one.
+func (c *Client) locate(ctx context.Context, nameOrID, snapshot string) (Backup, error) {
+	if b, found, err := c.locateLiving(ctx, nameOrID); found || err != nil {
+		return b, err
+	}
+	if id, err := block.ParseVolumeID(nameOrID); err == nil {
+		b, err := c.locateID(ctx, id)
+		if !errors.Is(err, block.NotFound) || id.String() == nameOrID {
+			return b, err
+		}
+	}
+	found, err := c.named(ctx, nameOrID)
 	if err != nil {
 		return Backup{}, err
 	}
-	var found []Backup
-	var names []string
-	for _, v := range volumes {
-		names = append(names, v.Name)
-		if v.Name == nameOrID || v.At.ID.String() == nameOrID {
-			found = append(found, v)
+	if len(found) > 1 && snapshot != "" {
+		having := slices.DeleteFunc(slices.Clone(found), func(s Summary) bool {
+			_, err := s.At.Name(ctx, snapshot)
+			return errors.Is(err, block.NotFound)
+		})
+		if len(having) > 0 {
+			found = having
 		}
 	}
-	switch {
-	case len(found) == 1:
-		return found[0], nil
-	case len(found) > 1:
-		return Backup{}, block.Errorf(block.Invalid, "%s has %d volumes that were called %s: give the id, which 'sextant backup list' shows", c.Store, len(found), nameOrID)
-	case len(names) == 0:
-		return Backup{}, block.Errorf(block.NotFound, "%s has no backup of any volume", c.Store)
+	if len(found) == 1 {
+		return found[0].Backup, nil
 	}
-	return Backup{}, block.Errorf(block.NotFound, "%s has no volume %s; it has %s", c.Store, nameOrID, strings.Join(names, ", "))
+	var ids []string
+	for _, s := range found {
+		ids = append(ids, fmt.Sprintf("%v of cluster %v, last written at %s", s.At.ID, s.At.Cluster, times.Format(s.Last)))
+	}
+	return Backup{}, block.Errorf(block.Invalid, "%s has %d volumes that were called %s: give the id instead of the name.\n  %s", c.Store, len(found), nameOrID, abridged(ids, "\n  "))
 }
 
-// Find finds what a store has of a volume. If the cluster has one of that name it is meant,
-// and not one that was deleted.
-func (c *Client) Find(ctx context.Context, nameOrID string) (Backup, error) {
-	if c.Meta != nil {
-		if v, err := c.Meta.Volume(ctx, nameOrID); err == nil {
-			info, err := c.Meta.ClusterInfo(ctx)
-			if err != nil {
-				return Backup{}, err
-			}
-			at := view.Volume{Store: c.Store, Cluster: info.Cluster, ID: v.ID}
-			h, err := view.Read(ctx, at)
-			if err == nil || !errors.Is(err, block.NotFound) {
-				return Backup{At: at, Name: v.Name, History: h}, err
-			}
-			if own, err := c.isOwnStore(ctx); err != nil || own {
-				return Backup{}, errors.Join(err, block.Errorf(block.NotFound, "%s has nothing of volume %s yet: 'sextant backup flush %s' stores it", c.Store, v.Name, v.Name))
-			}
-		}
+// locateLiving finds the backup of a volume that the cluster has.
+func (c *Client) locateLiving(ctx context.Context, nameOrID string) (b Backup, found bool, err error) {
+	if c.Meta == nil {
+		return b, false, nil
 	}
-	return c.findStored(ctx, nameOrID)
-}
-
-// madeFrom reports whether a volume was made from another one, or from one that was, and so on.
-func madeFrom(ctx context.Context, all []Backup, v Backup, from block.VolumeID) (bool, error) {
-	for next, seen := []Backup{v}, 0; len(next) > 0 && seen <= len(all); seen++ {
-		v, next = next[0], next[1:]
-		sources, err := v.At.Sources(ctx)
-		if err != nil {
-			return false, err
-		}
-		for _, o := range v.History.Origins() { // of volumes that an earlier version has made nothing else tells
-			sources = append(sources, o.Volume)
-		}
-		if slices.Contains(sources, from) {
-			return true, nil
-		}
-		for _, x := range all {
-			if slices.Contains(sources, x.At.ID) {
-				next = append(next, x)
-			}
-		}
+	v, err := c.Meta.Volume(ctx, nameOrID)
+	if errors.Is(err, block.NotFound) || errors.Is(err, block.Invalid) {
+		return b, false, nil
 	}
-	return false, nil
-}
-
-// calledNow returns all volumes in the store, sorted by name. They have their current
-// names if there is a cluster to ask, and otherwise those of their last packs.
-func (c *Client) calledNow(ctx context.Context) ([]Backup, error) {
-	all, err := c.All(ctx)
-	slices.SortStableFunc(all, byName)
-	if err != nil || c.Meta == nil {
-		return all, err
-	}
-	volumes, err := c.Meta.Volumes(ctx)
 	if err != nil {
+		return b, false, err
+	}
+	b.Name = v.Name
+	if b.At, err = c.placeOf(ctx, v); err != nil {
+		return b, false, err
+	}
+	if own, err := c.isOwnStore(ctx); own || err != nil {
+		return b, own, err
+	}
+	found, err = exists(ctx, b.At)
+	return b, found, err
+}
+
+// placeOf returns where the store has a volume of this cluster.
+func (c *Client) placeOf(ctx context.Context, v metadata.Volume) (view.Volume, error) {
+	info, err := c.Meta.ClusterInfo(ctx)
+	return view.Volume{Store: c.Store, Cluster: info.Cluster, ID: v.ID}, err
+}
+
+func exists(ctx context.Context, v view.Volume) (bool, error) {
+	found, err := objstore.First(ctx, v.Store, pack.Root(v.Cluster, v.ID), "", 1)
+	return len(found) > 0, err
+}
+
+// locateID finds a volume by its ID, and reads nothing of any other volume (K40). Error kind: NotFound.
+func (c *Client) locateID(ctx context.Context, id block.VolumeID) (Backup, error) {
+	clusters, err := objstore.Dirs(ctx, c.Store, "")
+	if err != nil {
+		return Backup{}, err
+	}
+	for _, dir := range clusters {
+		cluster, err := block.ParseClusterID(dir)
+		if err != nil || id.IsZero() {
+			continue
+		}
+		b := Backup{At: view.Volume{Store: c.Store, Cluster: cluster, ID: id}, Deleted: c.Meta != nil}
+		if found, err := exists(ctx, b.At); err != nil {
+			return b, err
+		} else if found {
+			return c.withCurrentName(ctx, b)
+		}
+	}
+	return Backup{}, block.Errorf(block.NotFound, "%s has no volume %v. To see what it has, run: sextant backup list", c.Store, id)
+}
+
+// withCurrentName names a backup as the cluster does, if it knows the volume.
+func (c *Client) withCurrentName(ctx context.Context, b Backup) (Backup, error) {
+	v, known, err := c.clusterVolume(ctx, b.At.ID)
+	if known {
+		b.Name, b.Deleted = v.Name, v.Deleting
+	}
+	return b, err
+}
+
+// clusterVolume returns a volume that the cluster has, in use or in the trash.
+func (c *Client) clusterVolume(ctx context.Context, id block.VolumeID) (v metadata.Volume, known bool, err error) {
+	if c.Meta == nil {
+		return v, false, nil
+	}
+	if v, err = c.Meta.Volume(ctx, id.String()); errors.Is(err, block.NotFound) {
+		v, err = c.Meta.DeletedVolume(ctx, id.String())
+	}
+	if errors.Is(err, block.NotFound) {
+		return metadata.Volume{}, false, nil
+	}
+	return v, err == nil, err
+}
+
+// named returns the backups that have a name now, or else those that had it when they were last
+// written. There is at least one. Error kind: NotFound.
+func (c *Client) named(ctx context.Context, name string) ([]Summary, error) {
+	all, err := c.List(ctx)
+	if !Partial(err) {
 		return nil, err
 	}
-	for i := range all {
-		all[i].Deleted = true
-		for _, v := range volumes {
-			if v.ID == all[i].At.ID {
-				all[i].Name, all[i].Deleted = v.Name, v.Deleting
-			}
+	var current, former []Summary
+	var names, unnamed []string
+	for _, s := range all {
+		switch {
+		case s.Name == name:
+			current = append(current, s)
+		case s.packName == name:
+			former = append(former, s)
+		case s.Name == "":
+			unnamed = append(unnamed, s.At.ID.String())
+		default:
+			names = append(names, s.Name)
 		}
 	}
-	slices.SortStableFunc(all, byName)
+	if len(current) == 0 {
+		current = former
+	}
+	if len(unnamed) > 0 {
+		c.warn("the backups of %s are unreadable, and one of them may have been called %s: %s. For details, run: sextant backup list",
+			block.Counted(len(unnamed), "volume"), name, abridged(unnamed, ", "))
+	}
+	switch {
+	case len(current) > 0:
+		return current, nil
+	case len(all) == 0:
+		return nil, block.Errorf(block.NotFound, "%s has no backup of any volume", c.Store)
+	}
+	return nil, block.Errorf(block.NotFound, "%s has no volume %s; it has %s", c.Store, name, abridged(append(slices.Compact(names), unnamed...), ", "))
+}
+
+// ancestors returns the volumes that b was restored from, directly or not, the nearest first and
+// without histories. Ancestors whose backups were deleted are left out.
+func (c *Client) ancestors(ctx context.Context, b Backup) ([]Summary, error) {
+	var all []Summary
+	seen := map[block.VolumeID]bool{b.At.ID: true}
+	for next := []view.Volume{b.At}; len(next) > 0; next = next[1:] {
+		sources, err := sourcesOf(ctx, next[0])
+		if err != nil {
+			return nil, err
+		}
+		for _, id := range sources {
+			if seen[id] {
+				continue
+			}
+			seen[id] = true
+			source, err := c.locateID(ctx, id)
+			if errors.Is(err, block.NotFound) {
+				continue
+			}
+			if err != nil {
+				return nil, err
+			}
+			s, err := view.Summarize(ctx, source.At)
+			if errors.Is(err, block.Unavailable) {
+				return nil, err
+			}
+			source.Name = cmp.Or(source.Name, s.Name)
+			all = append(all, Summary{Backup: source, First: s.First, Last: s.Last, Points: s.Count, packName: s.Name})
+			next = append(next, source.At)
+		}
+	}
 	return all, nil
+}
+
+// sourcesOf returns the volumes that v was restored from.
+func sourcesOf(ctx context.Context, v view.Volume) ([]block.VolumeID, error) {
+	sources, err := v.Sources(ctx)
+	if err != nil || len(sources) > 0 {
+		return sources, err
+	}
+	h, err := view.Open(ctx, v) // early releases recorded the source only in restore points
+	if errors.Is(err, block.Unavailable) {
+		return nil, err
+	}
+	if err == nil {
+		for _, o := range h.Origins() {
+			sources = append(sources, o.Volume)
+		}
+	}
+	return sources, nil
+}
+
+// predecessors returns the ancestors of b that had its name before it: b replaced them in a
+// rollback, or when its cluster was restored. An ID names one volume alone, so it has none.
+func (c *Client) predecessors(ctx context.Context, b Backup, nameOrID string) ([]Summary, error) {
+	if nameOrID == b.At.ID.String() {
+		return nil, nil
+	}
+	all, err := c.ancestors(ctx, b)
+	return slices.DeleteFunc(all, func(s Summary) bool { return !s.wasCalled(nameOrID) }), err
+}
+
+func (s *Summary) wasCalled(name string) bool {
+	return slices.ContainsFunc([]string{s.Name, s.packName}, func(n string) bool {
+		return n == name || strings.HasPrefix(n, untilPrefix(name))
+	})
+}
+
+// nameOf returns a backup's name: the one it has, or that in its newest pack, or else its ID.
+func nameOf(ctx context.Context, b Backup) string {
+	if b.Name != "" {
+		return b.Name
+	}
+	s, _ := view.Summarize(ctx, b.At)
+	return cmp.Or(s.Name, b.At.ID.String())
 }

@@ -1,15 +1,15 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/keep"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/upload"
 )
@@ -27,80 +27,111 @@ type Aging struct {
 	Whole     bool // the whole backup has expired
 }
 
-// GC finds what of the cluster's backups is too old by a policy, the zero one being the default. Those of
-// deleted volumes it deletes, but for a dry run.
-func (c *Client) GC(ctx context.Context, policy keep.Policy, dry bool) ([]Aging, error) {
+// GC reports what has expired in the cluster's backups, and deletes the expired backups of deleted
+// volumes unless dryRun is set. The zero policy is the default. The error may be Failures.
+func (c *Client) GC(ctx context.Context, policy keep.Policy, dryRun bool) ([]Aging, error) {
 	info, err := c.Meta.ClusterInfo(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if policy == (keep.Policy{}) {
-		policy = keep.DefaultPolicy
-	}
-	stored, err := c.All(ctx)
+	policy = cmp.Or(policy, keep.DefaultPolicy)
+	volumes, err := c.volumes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	living, err := c.Meta.Volumes(ctx) // asked last: whatever was stored before belongs to one of them
+	volumes = slices.DeleteFunc(volumes, func(b Backup) bool { return b.At.Cluster != info.Cluster })
+	living, err := c.Meta.Volumes(ctx) // read after the store, so a volume that it lacks is not a new one
 	if err != nil {
 		return nil, err
 	}
-	now, all := c.Clock.Now(), []Aging{}
-	for _, v := range stored {
-		if v.At.Cluster != info.Cluster {
+	exist := map[block.VolumeID]bool{}
+	for i := range living {
+		exist[living[i].ID] = true
+	}
+	all, now := make([]Aging, len(volumes)), c.Clock.Now()
+	var failed Failures
+	err = each(ctx, volumes, historiesAtOnce, func(i int) (err error) {
+		all[i], err = c.aging(ctx, volumes[i], !exist[volumes[i].At.ID], policy, now)
+		volumes[i].Name = cmp.Or(all[i].Volume, volumes[i].Name)
+		return err
+	})
+	if err != nil && !errors.As(err, &failed) {
+		return nil, err
+	}
+	var u *uses
+	for i, b := range volumes {
+		if !all[i].Whole {
 			continue
 		}
-		moments := v.History.Moments()
-		names, err := v.At.Names(ctx)
-		if err != nil {
-			return nil, err
-		}
-		j := Aging{Volume: v.Name, ID: v.At.ID, Bytes: v.History.Size(), Moments: len(moments)}
-		if bytes, last := v.History.Condemned(); bytes > 0 {
-			until := last.Add(upload.StaysFor)
-			j.Condemned, j.Until = bytes, &until
-		}
-		j.Forgotten = len(moments) - len(policy.Keep(moments, now))
-		if i := slices.IndexFunc(living, func(x metadata.Volume) bool { return x.ID == v.At.ID }); i >= 0 {
-			j.Volume = living[i].Name
-		} else {
-			j.Deleted = true
-			j.Whole = len(names) == 0 && tooOld(moments, policy, now) && mayDelete(living, stored, v) == nil
-		}
-		if j.Whole && !dry {
-			if _, err := c.removeBackup(ctx, v); err != nil {
+		if u == nil {
+			if u, err = c.readUses(ctx, info.Cluster); err != nil {
 				return nil, err
 			}
 		}
-		all = append(all, j)
+		if err = u.check(b, living); err == nil && !dryRun {
+			_, err = c.deleteBackup(ctx, b, u, record.Expired)
+		}
+		if all[i].Whole = err == nil; err != nil && !errors.Is(err, block.Held) {
+			failed = append(failed, Failure{b.At.ID, b.Name, err})
+		}
+	}
+	all = slices.DeleteFunc(all, func(a Aging) bool { return a.ID.IsZero() })
+	if len(failed) > 0 {
+		return all, failed
 	}
 	return all, nil
 }
 
-// tooOld reports whether even the newest moment is older than any that is kept.
-func tooOld(moments []pack.Moment, p keep.Policy, now time.Time) bool {
-	return len(moments) > 0 && now.Sub(moments[len(moments)-1].Time) > max(p.All, p.Days, p.Weeks)
-}
-
-// removeBackup deletes all objects of a volume, and lets go of what it was made from.
-func (c *Client) removeBackup(ctx context.Context, v Backup) (n int, err error) {
-	after := objstore.Key("")
-	for more := true; more; {
-		var page []objstore.Object
-		if page, more, err = c.Store.List(ctx, pack.Root(v.At.Cluster, v.At.ID), after); err != nil {
-			return n, err
-		}
-		for _, o := range page {
-			if err := c.Store.Delete(ctx, o.Key); err != nil {
-				return n, err
-			}
-			n, after = n+1, o.Key
+// aging reads what has expired of one backup. It returns the zero Aging if the volume has no packs.
+func (c *Client) aging(ctx context.Context, b Backup, deleted bool, policy keep.Policy, now time.Time) (Aging, error) {
+	b, err := c.Open(ctx, b)
+	if errors.Is(err, block.NotFound) {
+		return Aging{}, nil
+	}
+	if err != nil {
+		return Aging{}, err
+	}
+	a := Aging{Volume: b.Name, ID: b.At.ID, Bytes: b.History.Size(), Deleted: deleted}
+	if bytes, since := b.History.Condemned(); bytes > 0 {
+		until := since.Add(upload.StaysFor)
+		a.Condemned, a.Until = bytes, &until
+	}
+	names, err := b.At.Names(ctx)
+	if err != nil {
+		return a, err
+	}
+	pinned := map[pack.MomentNumber]bool{}
+	for _, n := range names {
+		pinned[n.Moment] = true
+	}
+	r, err := c.recordOf(ctx, b.At)
+	if err != nil {
+		return a, err
+	}
+	if r != nil {
+		now = r.cluster.Date // K36
+		for _, n := range r.Pinned() {
+			pinned[n] = true
 		}
 	}
-	for _, o := range v.History.Origins() {
-		if err := c.Meta.DropOrigin(ctx, o.Volume, v.At.ID); err != nil && !errors.Is(err, block.NotFound) {
-			return n, err
+	var last pack.Moment
+	err = b.History.Points(func(m pack.Moment) bool {
+		if a.Moments > 0 && !pinned[last.Number] && now.After(policy.Expires(last, m.Time)) {
+			a.Forgotten++
 		}
+		a.Moments, last = a.Moments+1, m
+		return true
+	})
+	if err = cmp.Or(err, b.Degraded()); err != nil { // a fallback never justifies a deletion (K40)
+		return a, err
 	}
-	return n, nil
+	switch {
+	case r != nil && r.Deletion != record.NotDeleting:
+		a.Whole = true
+	case r != nil: // the last state ended when the volume was deleted
+		a.Whole = r.State == record.Purged && len(pinned) == 0 && now.Sub(r.DeletedAt) > policy.Longest()
+	default:
+		a.Whole = deleted && len(pinned) == 0 && a.Moments > 0 && b.History.Lost().Err == nil && now.Sub(last.Time) > policy.Longest()
+	}
+	return a, nil
 }

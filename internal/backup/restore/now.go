@@ -7,77 +7,128 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/pack"
-	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// begunWithin is how long a gateway may take to begin the backup of a volume: it may have been opened
-// just now, or the cluster has a backup since a moment.
-const begunWithin = 12 * time.Second
+// beginWithin is how long a gateway may take to begin the backup of a volume that it has just
+// opened, or to learn of a new store.
+const beginWithin = 12 * time.Second
 
-// storedNow has a moment taken as momentNow does, and finds it in the store. A gateway hears within seconds that
-// the cluster has another store; until then its moments are in the one before.
-func (c *Client) storedNow(ctx context.Context, v metadata.Volume, at view.Volume) (of Backup, now pack.Moment, err error) {
-	packs := view.NewPacks()
-	go func() { _, _ = packs.Read(ctx, at) }() // so there is little left to read when the moment is there
+// catchUp has the latest writes stored, if the cluster has the volume. If that fails, it warns and
+// returns the history as it is. last is the history's newest point.
+func (c *Client) catchUp(ctx context.Context, b Backup, last pack.Moment) (Backup, error) {
+	if c.Meta == nil {
+		return b, nil
+	}
+	v, err := c.Meta.Volume(ctx, b.At.ID.String())
+	if errors.Is(err, block.NotFound) || err == nil && v.Deleting {
+		return b, nil
+	}
+	if own, err := c.isOwnStore(ctx); err == nil && !own {
+		return b, nil // no gateway writes there
+	}
+	if err == nil && v.Unsaved {
+		c.warn("volume %s is left out of the backup, so writes after %s are missing. To store them, run: sextant volume set %s --backup on",
+			v.Name, times.Format(last.Taken()), v.Name)
+		return b, nil
+	}
+	var now Point
+	if err == nil {
+		now, err = c.current(ctx, v, true)
+	}
+	if ctx.Err() != nil {
+		return b, ctx.Err()
+	}
+	if err != nil {
+		c.warn("what was written to volume %s last may be missing: %v", b.Name, err)
+		return b, nil
+	}
+	return now.Backup, nil
+}
+
+// current returns a restore point with every acknowledged write (K20). With reuse, that may be the
+// existing final point of a detached volume, which takes no key and no write to the store.
+func (c *Client) current(ctx context.Context, v metadata.Volume, reuse bool) (Point, error) {
+	at, err := c.placeOf(ctx, v)
+	if err != nil {
+		return Point{}, err
+	}
+	r, err := c.recordOf(ctx, at)
+	if err != nil {
+		return Point{}, err
+	}
+	b := Backup{At: at, Name: v.Name}
+	if r == nil || v.Unsaved {
+		return c.storedNow(ctx, v, b)
+	}
+	stopped, head := r.stopped(), r.Head.Point
+	pinnable := head.Number > r.Floor && !head.Time.Before(r.FloorTime)
+	if r.Final && (reuse && pinnable || stopped != nil) {
+		if b, err := c.Open(ctx, b); err == nil {
+			if m, found := r.headIn(b.History); found && m.Size == v.Geometry.Size {
+				return Point{Backup: b, Moment: m}, nil
+			}
+		}
+	}
+	if running := v.Leased && r.SessionOpening == v.Epoch && !r.Fenced; stopped != nil && !running {
+		return Point{}, stopped
+	}
+	return c.storedNow(ctx, v, b)
+}
+
+// storedNow has a new restore point taken, and finds it in the store.
+// For a few seconds after a change of store, a gateway still writes to the previous one.
+func (c *Client) storedNow(ctx context.Context, v metadata.Volume, b Backup) (Point, error) {
 	for began := c.Clock.Elapsed(); ; {
-		taken, err := c.momentNow(ctx, v)
+		taken, err := c.takePoint(ctx, v)
 		if err != nil {
-			return of, now, err
+			return Point{}, err
 		}
-		of = Backup{At: at, Name: v.Name}
-		if of.History, err = packs.Read(ctx, at); err == nil {
-			now, err = c.numbered(of, taken.Moment, taken.Time)
+		var p Point
+		if b, err = c.Open(ctx, b); err == nil {
+			p, err = c.exact(b, taken.Moment, taken.Time, 0)
 		}
-		if !errors.Is(err, block.NotFound) || c.Clock.Elapsed()-began > begunWithin || ctx.Err() != nil {
-			return of, now, err
+		if !errors.Is(err, block.NotFound) || c.Clock.Elapsed()-began > beginWithin || c.sleep(ctx, pollInterval) != nil {
+			return p, err
 		}
-		<-c.Clock.After(pollInterval)
 	}
 }
 
-// whenBegun repeats what is refused as long as the backup of a volume has not begun.
-func (c *Client) whenBegun(ctx context.Context, do func() error) error {
-	for began := c.Clock.Elapsed(); ; {
-		err := do()
-		if !errors.Is(err, block.Invalid) || c.Clock.Elapsed()-began > begunWithin || ctx.Err() != nil {
-			return err
-		}
-		<-c.Clock.After(pollInterval)
-	}
-}
-
-// placeOf is where the cluster's store has a volume.
-func (c *Client) placeOf(ctx context.Context, v metadata.Volume) (view.Volume, error) {
-	info, err := c.Meta.ClusterInfo(ctx)
-	return view.Volume{Store: c.Store, Cluster: info.Cluster, ID: v.ID}, err
-}
-
-// momentNow has a restore point taken that contains every acknowledged write: by the
-// gateway that has the volume, or else by this command.
-func (c *Client) momentNow(ctx context.Context, v metadata.Volume) (n metadata.Snapshot, err error) {
+// takePoint has a restore point taken by the gateway that has the volume, or else by this command.
+func (c *Client) takePoint(ctx context.Context, v metadata.Volume) (n metadata.Snapshot, err error) {
 	waiting, stop := context.WithCancel(ctx)
-	var late sync.WaitGroup
-	defer late.Wait()
+	var notice sync.WaitGroup
+	defer notice.Wait()
 	defer stop()
-	late.Go(func() {
-		if c.sleep(waiting, begunWithin) != nil {
+	notice.Go(func() {
+		if c.sleep(waiting, beginWithin) != nil {
 			return
 		}
-		tells := "'sextant status' tells"
+		where := "'sextant status'"
 		if v.Leased {
-			tells = "the log of gateway " + string(v.Gateway) + " tells"
+			where = "the log of gateway " + string(v.Gateway)
 		}
-		c.notify("the store has not taken the volume's state of now yet; waiting. If it does not get on, %s why", tells)
+		c.notify("the store has not taken the volume's state of now yet; waiting. If this goes on, %s shows why", where)
 	})
 	take := func() (err error) { n, err = c.Meta.TakeMoment(ctx, v.ID); return err }
 	if err = take(); errors.Is(err, block.Invalid) && !v.Unsaved {
-		err = c.whenBegun(ctx, take)
+		err = c.onceBegun(ctx, take)
 	}
 	if !errors.Is(err, block.Closed) {
 		return n, err
 	}
-	err = c.WhileOpen(ctx, v, func() error { return c.whenBegun(ctx, take) })
+	err = c.WhileOpen(ctx, v, func() error { return c.onceBegun(ctx, take) })
 	return n, err
+}
+
+// onceBegun repeats a request that is refused until the backup of a volume has begun.
+func (c *Client) onceBegun(ctx context.Context, request func() error) error {
+	for began := c.Clock.Elapsed(); ; {
+		err := request()
+		if !errors.Is(err, block.Invalid) || c.Clock.Elapsed()-began > beginWithin || c.sleep(ctx, pollInterval) != nil {
+			return err
+		}
+	}
 }

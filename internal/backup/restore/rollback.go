@@ -3,6 +3,7 @@ package restore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,16 +12,149 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// nameMax is how long a volume's name may be.
-const nameMax = 63
+const (
+	// nameMax is the longest volume name.
+	nameMax = 63
+	// untilLayout formats the time in the name of a volume that was replaced.
+	untilLayout = "20060102-150405"
+	// detachWithin is how long a rollback waits for a volume to close. A gateway closes it 2 s after its last client.
+	detachWithin = 4 * time.Second
+)
 
-// untilPart stands in a name between what a volume was called, and until when.
-const untilPart = "-until-"
+// untilPrefix begins the names of volumes that had a name before they were replaced.
+func untilPrefix(name string) string {
+	const until = "-until-"
+	return name[:min(len(name), nameMax-len(until)-len(untilLayout))] + until
+}
 
-// untilName is the name of what a volume was until a time.
-func untilName(name string, t time.Time) string {
-	suffix := untilPart + t.Format("20060102-150405")
-	return name[:min(len(name), nameMax-len(suffix))] + suffix
+// untilName returns the name for a volume that was replaced at t.
+func untilName(name string, t time.Time) string { return untilPrefix(name) + t.Format(untilLayout) }
+
+// RolledBack is the result of a rollback.
+type RolledBack struct {
+	Volume metadata.Volume // the new volume, under the old name
+	Former string          // the name of the volume that has the state before the rollback
+	From   Point
+}
+
+// Rollback replaces ref.Volume, which must be detached, with a volume restored from ref. Only the
+// data and the size go back: the volume keeps its current settings.
+func (c *Client) Rollback(ctx context.Context, ref Ref, o Options) (RolledBack, error) {
+	var v metadata.Volume
+	err := c.whenDetached(ctx, ref.Volume, func() (err error) {
+		if v, err = c.Meta.Volume(ctx, ref.Volume); err == nil && v.Leased && !v.Origin.Needed() {
+			// A repair worker has a lease too, but does not count as a user (H2). Only the metadata
+			// service knows the difference, and it applies the test to a rename that changes nothing.
+			_, err = c.Meta.RenameVolume(ctx, v.ID.String(), v.Name)
+		}
+		return err
+	})
+	if err != nil {
+		return RolledBack{}, err
+	}
+	p, err := c.Resolve(ctx, ref)
+	if err != nil {
+		return RolledBack{}, err
+	}
+	restored, err := c.create(ctx, p, "back-"+c.newID().String()[:8], v, o)
+	if err != nil {
+		return RolledBack{}, err
+	}
+	if err := c.copySettings(ctx, restored, v); err != nil {
+		return RolledBack{}, c.discard(ctx, restored, v.Name, err)
+	}
+	former, err := c.replace(ctx, v, restored)
+	if err != nil {
+		return RolledBack{}, err
+	}
+	restored.Name = v.Name
+	c.notify("volume %s is as it was at %s; what it was until now is volume %s", v.Name, times.Format(p.Time()), former)
+	if size := restored.Geometry.Size; size < v.Geometry.Size {
+		c.warn("volume %s shrank from %v to %v, its size at that time. To grow it again, run: sextant volume resize %s --size %v", v.Name, v.Geometry.Size, size, v.Name, v.Geometry.Size)
+	}
+	if c.overQuota(ctx, restored.Owner) {
+		c.warn("owner %s is now over its quota, so its volumes cannot grow and it gets no new ones. To free the space, run: sextant volume delete %s", restored.Owner, former)
+	}
+	return RolledBack{restored, former, p}, nil
+}
+
+// whenDetached repeats a request while the volume is still held after its last client has left.
+func (c *Client) whenDetached(ctx context.Context, name string, request func() error) error {
+	for began := c.Clock.Elapsed(); ; {
+		err := request()
+		if !errors.Is(err, block.Held) {
+			return err
+		}
+		if c.Clock.Elapsed()-began >= detachWithin || c.sleep(ctx, detachWithin/10) != nil {
+			return block.Errorf(block.Held, "volume %s is in use: detach its clients first", name)
+		}
+	}
+}
+
+// copySettings gives v the limits and the client list of the volume that it replaces. v has its
+// source's, which are outdated if the source is an earlier volume of that name (C12).
+func (c *Client) copySettings(ctx context.Context, v, replaced metadata.Volume) (err error) {
+	id := v.ID.String()
+	if l := replaced.Limits; l != v.Limits {
+		if _, err = c.Meta.ChangeVolume(ctx, id, metadata.VolumeChange{IOPS: &l.IOPS, Bandwidth: &l.Bandwidth}); err != nil {
+			return err
+		}
+	}
+	if !replaced.Access.Listed() {
+		if v.Access.Listed() {
+			_, err = c.Meta.ChangeAccess(ctx, id, metadata.AccessChange{All: true})
+		}
+		return err
+	}
+	want := replaced.Access.Clients
+	if v.Access.Listed() && slices.Equal(v.Access.Clients, want) {
+		return nil
+	}
+	allow := want
+	if len(allow) == 0 {
+		allow = []metadata.Allowed{{Client: v.Name}} // a list cannot start empty; this entry is removed below
+	}
+	if v, err = c.Meta.ChangeAccess(ctx, id, metadata.AccessChange{Allow: allow}); err != nil {
+		return err
+	}
+	var extra []string
+	for _, x := range v.Access.Clients {
+		if !slices.ContainsFunc(want, func(w metadata.Allowed) bool { return w.Client == x.Client }) {
+			extra = append(extra, x.Client)
+		}
+	}
+	if len(extra) > 0 {
+		_, err = c.Meta.ChangeAccess(ctx, id, metadata.AccessChange{Disallow: extra})
+	}
+	return err
+}
+
+// replace gives restored the name of v, and returns v's new name. If that fails it deletes restored.
+func (c *Client) replace(ctx context.Context, v, restored metadata.Volume) (former string, err error) {
+	for at := c.Clock.Now(); ; at = at.Add(time.Second) { // two rollbacks can fall into one second
+		former = untilName(v.Name, at)
+		if _, err := c.Meta.Volume(ctx, former); err != nil {
+			break
+		}
+	}
+	err = c.whenDetached(ctx, v.Name, func() error {
+		_, err := c.Meta.ReplaceVolume(ctx, restored.ID.String(), v.Name, former)
+		return err
+	})
+	if err == nil {
+		return former, nil
+	}
+	// The request may have succeeded although its reply was lost.
+	check, cancel := c.cleanupContext(ctx)
+	defer cancel()
+	now, unknown := c.Meta.Volume(check, restored.ID.String())
+	switch {
+	case unknown != nil:
+		return "", fmt.Errorf("%w. It is unknown whether volume %s was rolled back. If 'sextant volume list' shows a volume %s, it was not: delete that one", err, v.Name, restored.Name)
+	case now.Name == v.Name:
+		return former, nil
+	}
+	return "", c.discard(ctx, restored, v.Name, err)
 }
 
 // overQuota reports whether an owner is known to have more than its quota.
@@ -32,53 +166,4 @@ func (c *Client) overQuota(ctx context.Context, owner metadata.Owner) bool {
 	return err == nil && slices.ContainsFunc(all, func(q metadata.Quota) bool {
 		return q.Owner == owner && (q.Size > 0 && q.HasSize > q.Size || q.Volumes > 0 && q.HasVolumes > q.Volumes)
 	})
-}
-
-// unusedWithin is how long a rollback waits for a volume to close. A gateway closes it 2 s after its last client.
-const unusedWithin = 4 * time.Second
-
-// RolledBack is the result of a rollback.
-type RolledBack struct {
-	Volume metadata.Volume // the new volume, under the old name
-	Former string          // the name of the volume that has the state before the rollback
-	From   Point
-}
-
-// Rollback replaces ref.Volume, which must be detached, with a volume restored from ref.
-func (c *Client) Rollback(ctx context.Context, ref Ref, o Options) (RolledBack, error) {
-	v, err := c.detached(ctx, ref.Volume)
-	if err != nil {
-		return RolledBack{}, err
-	}
-	p, err := c.Resolve(ctx, ref)
-	if err != nil {
-		return RolledBack{}, err
-	}
-	former := untilName(v.Name, c.Clock.Now())
-	restored, err := c.create(ctx, p, "back-"+c.newID().String()[:8], v, o)
-	if err != nil {
-		return RolledBack{}, err
-	}
-	if _, err := c.Meta.ReplaceVolume(ctx, restored.ID.String(), v.Name, former); err != nil {
-		return RolledBack{}, errors.Join(err, c.Meta.DeleteVolume(ctx, restored.ID.String(), true))
-	}
-	restored.Name = v.Name
-	c.notify("volume %s is as it was at %s; what it was until now is volume %s", v.Name, times.Format(p.Moment.Time), former)
-	if c.overQuota(ctx, restored.Owner) {
-		c.notify("owner %s is now over its quota, so its volumes cannot grow and it gets no new ones. To free the space, run: sextant volume delete %s", restored.Owner, former)
-	}
-	return RolledBack{restored, former, p}, nil
-}
-
-// detached returns a volume once no client uses it. Error kind: Held.
-func (c *Client) detached(ctx context.Context, nameOrID string) (metadata.Volume, error) {
-	for began := c.Clock.Elapsed(); ; {
-		v, err := c.Meta.Volume(ctx, nameOrID)
-		if err != nil || !v.Leased || v.Origin.Needed() {
-			return v, err
-		}
-		if c.Clock.Elapsed()-began >= unusedWithin || c.sleep(ctx, unusedWithin/10) != nil {
-			return v, block.Errorf(block.Held, "volume %s is in use: detach its clients first", v.Name)
-		}
-	}
 }

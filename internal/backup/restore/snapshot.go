@@ -1,13 +1,17 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
@@ -19,80 +23,282 @@ type Snapshot struct {
 	Time   time.Time
 }
 
-// CreateSnapshot names the state of ref.Volume at ref.Time, or its current state if that is zero.
+// CreateSnapshot names the restore point ref. Without a time or a point it takes a new one, and
+// fails if that cannot be stored (K20).
+//
+// A snapshot is a pin in the cluster and an object in the store. The pin is created first and
+// deleted last, so an interrupted command can leave only a pin.
 func (c *Client) CreateSnapshot(ctx context.Context, ref Ref, name string) (Snapshot, error) {
-	when, newest := c.when(ref)
 	v, err := c.Meta.Volume(ctx, ref.Volume)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	at, err := c.placeOf(ctx, v)
+	p, err := c.pointToName(ctx, v, ref)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	var moment pack.Moment
-	if b := (Backup{At: at, Name: v.Name}); ref.Time.IsZero() {
-		_, moment, err = c.storedNow(ctx, v, at)
-	} else if b.History, err = view.Read(ctx, at); err == nil {
-		_, moment, err = c.pointAt(ctx, b, when, newest)
+	if err := c.pinSnapshot(ctx, p, name); err != nil {
+		return Snapshot{}, err
+	}
+	if _, err = c.reresolve(ctx, p); err == nil {
+		err = p.At.SetName(ctx, view.Named{Name: name, Moment: p.Moment.Number, Time: p.Moment.Time})
 	}
 	if err != nil {
-		return Snapshot{}, err
+		return Snapshot{}, c.undoSnapshot(ctx, p.Backup, name, err)
 	}
-	if err := c.Meta.CreateSnapshot(ctx, v.ID, metadata.Snapshot{Name: name, Moment: moment.Number, Time: moment.Time}); err != nil {
-		return Snapshot{}, err
-	}
-	err = at.SetName(ctx, view.Named{Name: name, Moment: moment.Number, Time: moment.Time})
-	return Snapshot{v.Name, v.ID, name, moment.Time}, err
+	return Snapshot{v.Name, v.ID, name, p.Time()}, nil
 }
 
-// Snapshots lists the snapshots of a volume, or of all volumes if nameOrID is empty.
+func (c *Client) pointToName(ctx context.Context, v metadata.Volume, ref Ref) (Point, error) {
+	if ref.Time.IsZero() && ref.Point == 0 {
+		return c.current(ctx, v, false)
+	}
+	at, err := c.placeOf(ctx, v)
+	if err != nil {
+		return Point{}, err
+	}
+	b, err := c.openLocated(ctx, Backup{At: at, Name: v.Name})
+	if err != nil {
+		return Point{}, err
+	}
+	return c.PointAt(ctx, b, ref)
+}
+
+// pinSnapshot creates the pin of a snapshot whose name is free.
+func (c *Client) pinSnapshot(ctx context.Context, p Point, name string) error {
+	_, err := p.At.Name(ctx, name)
+	if err == nil || errors.Is(err, block.Corrupt) {
+		return block.Errorf(block.Exists, "volume %s has a snapshot %s already", p.Name, name)
+	}
+	if !errors.Is(err, block.NotFound) {
+		return err
+	}
+	r, err := c.commit(ctx, p)
+	switch {
+	case err != nil:
+		return block.Wrap(block.KindOf(err), err, "snapshot %s@%s was not created", p.Name, name)
+	case r != nil:
+		_, err = c.records().Pin(ctx, p.At.ID, name, client.PointOf(p.Moment))
+	default:
+		err = c.Meta.CreateSnapshot(ctx, p.At.ID, metadata.Snapshot{Name: name, Moment: p.Moment.Number, Time: p.Moment.Time})
+	}
+	if errors.Is(err, block.Exists) {
+		return block.Errorf(block.Exists, "volume %s has a snapshot %s already, but the store lacks it: a command was interrupted, or is still running. To free the name, run: sextant snapshot delete %s@%s", p.Name, name, p.Name, name)
+	}
+	return err
+}
+
+// undoSnapshot removes a snapshot that could not be completed, and returns the error to report.
+func (c *Client) undoSnapshot(ctx context.Context, b Backup, name string, cause error) error {
+	ctx, cancel := c.cleanupContext(ctx)
+	defer cancel()
+	_, err := b.At.Name(ctx, name)
+	if errors.Is(err, block.NotFound) {
+		err = nil
+	} else {
+		err = b.At.DropName(ctx, name) // the PUT may have succeeded
+	}
+	if err == nil {
+		err = c.unpin(ctx, b, name)
+	}
+	if err != nil {
+		return block.Wrap(block.KindOf(cause), cause, "snapshot %s@%s is incomplete; before you try again, run 'sextant snapshot delete %s@%s'", b.Name, name, b.Name, name)
+	}
+	return block.Wrap(block.KindOf(cause), cause, "snapshot %s@%s was not created", b.Name, name)
+}
+
+// ownSnapshot returns a snapshot of b. If the store lacks its object, the cluster's pin will do.
+// Error kinds: NotFound; Corrupt.
+func (c *Client) ownSnapshot(ctx context.Context, b Backup, name string) (view.Named, error) {
+	n, err := b.At.Name(ctx, name)
+	if !view.Unreadable(err) {
+		return n, err
+	}
+	r, failed := c.recordOf(ctx, b.At)
+	if r != nil {
+		if s, pinned := r.Snapshot(name); pinned {
+			return view.Named{Name: name, Moment: s.Point.Number, Time: s.Point.Time}, nil
+		}
+	}
+	return n, cmp.Or(failed, err)
+}
+
+// withPinned adds to names the snapshots that only the record has. r may be nil.
+func withPinned(names []view.Named, r *tracked) []view.Named {
+	if r == nil {
+		return names
+	}
+	stored := map[string]bool{}
+	for _, n := range names {
+		stored[n.Name] = true
+	}
+	for _, s := range r.Snapshots {
+		if !stored[s.Name] {
+			names = append(names, view.Named{Name: s.Name, Moment: s.Point.Number, Time: s.Point.Time})
+		}
+	}
+	slices.SortStableFunc(names, func(a, b view.Named) int { return a.Time.Compare(b.Time) })
+	return names
+}
+
+// findSnapshot finds a snapshot of b or of one of its predecessors. With the error Corrupt it still
+// returns the backup that has the snapshot. Error kind: NotFound.
+func (c *Client) findSnapshot(ctx context.Context, b Backup, nameOrID, name string) (Backup, view.Named, error) {
+	n, missing := c.ownSnapshot(ctx, b, name)
+	if !errors.Is(missing, block.NotFound) {
+		return b, n, missing
+	}
+	earlier, err := c.predecessors(ctx, b, nameOrID)
+	if err != nil {
+		return b, n, err
+	}
+	var owners []string
+	of, result := b, missing
+	for _, s := range earlier {
+		found, err := c.ownSnapshot(ctx, s.Backup, name)
+		if errors.Is(err, block.NotFound) {
+			continue
+		}
+		of, n, result = s.Backup, found, err
+		owners = append(owners, fmt.Sprintf("%v@%s", s.At.ID, name))
+	}
+	if len(owners) > 1 {
+		return b, n, block.Errorf(block.Invalid, "%d volumes that were called %s have a snapshot %s: give the id instead of the name, as in %s", len(owners), nameOrID, name, abridged(owners, " or "))
+	}
+	return of, n, result
+}
+
+// noSnapshot returns the error for a missing snapshot. It names an unrelated volume of the same name that has one.
+func (c *Client) noSnapshot(ctx context.Context, b Backup, nameOrID, name string) error {
+	text := fmt.Sprintf("volume %s has no snapshot %s: 'sextant snapshot list' shows them", cmp.Or(b.Name, nameOrID), name)
+	var all []Summary
+	if nameOrID != b.At.ID.String() {
+		all, _ = c.List(ctx) // only for the hint
+	}
+	for _, s := range all {
+		if !s.wasCalled(nameOrID) {
+			continue
+		}
+		if _, err := s.At.Name(ctx, name); err == nil {
+			text += fmt.Sprintf("; another volume that was called %s has one: %v@%s", nameOrID, s.At.ID, name)
+			break
+		}
+	}
+	return block.Errorf(block.NotFound, "%s", text)
+}
+
+// Snapshots lists the snapshots of a volume and its predecessors, or of all volumes if nameOrID is
+// empty. The error may be Failures.
 func (c *Client) Snapshots(ctx context.Context, nameOrID string) ([]Snapshot, error) {
-	volumes, err := c.calledNow(ctx)
+	volumes, err := c.snapshotOwners(ctx, nameOrID)
 	if err != nil {
 		return nil, err
 	}
-	var all []Snapshot
-	for _, v := range volumes {
-		if nameOrID != "" && v.Name != nameOrID && v.At.ID.String() != nameOrID {
-			continue
+	found := make([][]Snapshot, len(volumes))
+	err = each(ctx, volumes, summariesAtOnce, func(i int) error {
+		b := &volumes[i]
+		names, err := b.At.Names(ctx)
+		r, failed := c.recordOf(ctx, b.At)
+		names, err = withPinned(names, r), cmp.Or(err, failed)
+		if len(names) > 0 {
+			b.Name = nameOf(ctx, *b)
 		}
-		names, err := v.At.Names(ctx)
+		for _, n := range names {
+			found[i] = append(found[i], Snapshot{b.Name, b.At.ID, n.Name, n.Time})
+		}
+		return err
+	})
+	all := slices.Concat(found...)
+	slices.SortStableFunc(all, func(a, b Snapshot) int { return cmp.Compare(a.Volume, b.Volume) })
+	return all, err
+}
+
+// snapshotOwners returns the backups whose snapshots are listed for nameOrID.
+func (c *Client) snapshotOwners(ctx context.Context, nameOrID string) ([]Backup, error) {
+	if nameOrID == "" {
+		return c.volumes(ctx)
+	}
+	b, found, err := c.locateLiving(ctx, nameOrID)
+	if id, wrong := block.ParseVolumeID(nameOrID); wrong == nil && !found && err == nil {
+		b, err = c.locateID(ctx, id)
+		found = true
+	}
+	if err != nil {
+		return nil, err
+	}
+	named := []Summary{{Backup: b}}
+	if !found {
+		if named, err = c.named(ctx, nameOrID); err != nil {
+			return nil, err
+		}
+	}
+	var all []Backup
+	for _, s := range named {
+		earlier, err := c.predecessors(ctx, s.Backup, nameOrID)
 		if err != nil {
 			return nil, err
 		}
-		for _, n := range names {
-			all = append(all, Snapshot{v.Name, v.At.ID, n.Name, n.Time})
+		for _, x := range append([]Summary{s}, earlier...) {
+			if !slices.ContainsFunc(all, func(b Backup) bool { return b.At.ID == x.At.ID }) {
+				all = append(all, x.Backup)
+			}
 		}
 	}
 	return all, nil
 }
 
-// DeleteSnapshot deletes a snapshot, and returns it.
+// DeleteSnapshot deletes a snapshot of a volume or of one of its predecessors, and returns it.
 func (c *Client) DeleteSnapshot(ctx context.Context, nameOrID, name string) (Snapshot, error) {
-	v, err := c.Find(ctx, nameOrID)
+	b, err := c.locate(ctx, nameOrID, name)
 	if err != nil {
 		return Snapshot{}, err
 	}
-	names, err := v.At.Names(ctx)
-	if err != nil {
+	of, n, err := c.findSnapshot(ctx, b, nameOrID, name)
+	if errors.Is(err, block.NotFound) {
+		// An interrupted command may have left a pin. Below record.Level there is no way to see it.
+		if err := c.unpin(ctx, b, name); err != nil {
+			return Snapshot{}, err
+		}
+		return Snapshot{}, c.noSnapshot(ctx, b, nameOrID, name)
+	}
+	if err != nil && !errors.Is(err, block.Corrupt) {
 		return Snapshot{}, err
 	}
-	n, found := named(names, name)
-	if !found {
-		return Snapshot{}, block.Errorf(block.NotFound, "volume %s has no snapshot %s", v.Name, name)
-	}
-	if err := c.Meta.DeleteSnapshot(ctx, v.At.ID, name); err != nil && !errors.Is(err, block.NotFound) {
-		return Snapshot{}, err
-	}
-	return Snapshot{v.Name, v.At.ID, name, n.Time}, v.At.DropName(ctx, name)
+	return Snapshot{cmp.Or(of.Name, nameOrID), of.At.ID, name, n.Time}, c.removeSnapshot(ctx, of, name)
 }
 
-func named(all []view.Named, name string) (view.Named, bool) {
-	for _, n := range all {
-		if n.Name == name {
-			return n, true
+func (c *Client) removeSnapshot(ctx context.Context, b Backup, name string) error {
+	r, err := c.recordOf(ctx, b.At)
+	if r != nil { // a copy of the cluster must not delete the original's snapshots (K30)
+		_, err = owner.NewGate(c.records(), c.Clock).Confirm(ctx, c.Store)
+	}
+	if err == nil {
+		err = b.At.DropName(ctx, name)
+	}
+	if err == nil {
+		err = c.unpin(ctx, b, name)
+	}
+	if err == nil && r != nil {
+		err = b.At.DropName(ctx, name) // a gateway may have published the pin in between
+	}
+	return err
+}
+
+// unpin deletes the pin of a snapshot, if there is one.
+func (c *Client) unpin(ctx context.Context, b Backup, name string) error {
+	r, err := c.recordOf(ctx, b.At)
+	switch {
+	case err != nil:
+		return err
+	case r == nil:
+		err = c.Meta.DeleteSnapshot(ctx, b.At.ID, name)
+	default:
+		if _, pinned := r.Snapshot(name); pinned {
+			err = c.records().Unpin(ctx, b.At.ID, name)
 		}
 	}
-	return view.Named{}, false
+	if errors.Is(err, block.NotFound) {
+		return nil
+	}
+	return err
 }

@@ -1,27 +1,82 @@
 package restore
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
 // Verified is the result of reading a whole backup.
 type Verified struct {
 	Backup
-	Bytes  block.ByteCount
+	Bytes block.ByteCount
+	// Faults are the objects that are damaged or missing, sorted by key.
 	Faults []view.Fault
+	// Snapshots are the snapshots that are damaged or name a point that the history lacks.
+	Snapshots []SnapshotFault
+}
+
+// SnapshotFault is a snapshot that cannot be restored.
+type SnapshotFault struct {
+	Key objstore.Key
+	Err error
+}
+
+// Intact reports whether nothing is damaged or missing.
+func (v *Verified) Intact() bool { return len(v.Faults) == 0 && len(v.Snapshots) == 0 }
+
+// Err summarizes the damage. It returns nil if the backup is intact. Error kind: Corrupt.
+func (v *Verified) Err() error {
+	var objects, snapshots error
+	if len(v.Faults) > 0 {
+		text := fmt.Sprintf("%s of the backup of volume %s cannot be read", block.Counted(len(v.Faults), "object"), v.Name)
+		var first time.Time
+		for _, f := range v.Faults {
+			if t := f.First.Taken(); f.First.Number > 0 && (first.IsZero() || t.Before(first)) {
+				first = t
+			}
+		}
+		if !first.IsZero() {
+			text += fmt.Sprintf(": moments before %s are whole, later ones may lack blocks", times.Format(first))
+		}
+		objects = block.Errorf(block.Corrupt, "%s", text)
+	}
+	if len(v.Snapshots) > 0 {
+		snapshots = block.Errorf(block.Corrupt, "%s of volume %s cannot be restored", block.Counted(len(v.Snapshots), "snapshot"), v.Name)
+	}
+	return errors.Join(objects, snapshots)
 }
 
 // Progress starts a progress report for total bytes of a volume. The caller of Verify ends it.
 type Progress func(volume string, total block.ByteCount) (add func(block.ByteCount))
 
-// Verify reads all that the store has of a volume. Damage is a result, not an error. progress may be nil.
+// Verify reads all that the store has of a volume, and resolves its snapshots. Damage is a result,
+// not an error. progress may be nil.
 func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress) (Verified, error) {
-	b, err := c.Find(ctx, nameOrID)
+	b, err := c.locate(ctx, nameOrID, "")
 	if err != nil {
+		return Verified{}, err
+	}
+	// Snapshots and the record are read before the history, which then has the points of all of them.
+	names, damaged := b.At.Names(ctx)
+	if damaged != nil && !errors.Is(damaged, block.Corrupt) {
+		return Verified{}, damaged
+	}
+	r, err := c.recordOf(ctx, b.At)
+	if err != nil {
+		return Verified{}, err
+	}
+	if b, err = c.openLocated(ctx, b); err != nil {
 		return Verified{}, err
 	}
 	v, add := Verified{Backup: b, Bytes: b.History.ToVerify()}, func(block.ByteCount) {}
@@ -34,5 +89,39 @@ func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress)
 		defer mu.Unlock()
 		v.Faults = append(v.Faults, f)
 	})
+	if err != nil {
+		return v, err
+	}
+	if f := b.History.Fallback(); f.Err != nil {
+		v.Faults = append(v.Faults, f)
+	}
+	slices.SortStableFunc(v.Faults, func(a, b view.Fault) int { return cmp.Compare(a.Key, b.Key) })
+	v.Faults = slices.CompactFunc(v.Faults, func(a, b view.Fault) bool { return a.Key == b.Key })
+	if damaged != nil {
+		v.Snapshots = append(v.Snapshots, SnapshotFault{snapshotKey(b.At, ""), damaged})
+	}
+	err = c.verifySnapshots(ctx, &v, withPinned(names, r))
 	return v, err
+}
+
+func snapshotKey(v view.Volume, name string) objstore.Key {
+	return objstore.Key(pack.Root(v.Cluster, v.ID) + "snapshot/" + name)
+}
+
+func (c *Client) verifySnapshots(ctx context.Context, v *Verified, names []view.Named) error {
+	for _, n := range names {
+		_, err := v.History.Resolve(n.Moment, n.Time, 0)
+		if err == nil {
+			continue
+		}
+		if !view.Unreadable(err) {
+			return err
+		}
+		if _, err := c.ownSnapshot(ctx, v.Backup, n.Name); errors.Is(err, block.NotFound) {
+			continue // it was deleted meanwhile
+		}
+		err = block.Errorf(block.Corrupt, "snapshot %s@%s cannot be restored: the backup has lost its restore point of %s", v.Name, n.Name, times.Format(n.Time))
+		v.Snapshots = append(v.Snapshots, SnapshotFault{snapshotKey(v.At, n.Name), err})
+	}
+	return nil
 }

@@ -1,0 +1,24 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/urfave/cli/v2"
+)
+
+// doneJSON is the output of a command that has no other result, so that --json always prints a value.
+type doneJSON struct {
+	Command string `json:"command"`
+	Done    bool   `json:"done"`
+}
+
+// showDone prints doneJSON if that is the output of the command, which has succeeded.
+func showDone(c *cli.Context) error {
+	command := strings.TrimSpace(commandPath(c))
+	if !slices.ContainsFunc(outputs()[command], func(o output) bool { _, done := o.value.(doneJSON); return done }) {
+		return nil
+	}
+	return show(c, doneJSON{command, true}, func(*tabwriter.Writer) {})
+}

@@ -1,0 +1,306 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// threeCopies is the quorum for a cluster that is too small for the default.
+var threeCopies = metadata.Quorum{Copies: 3, Write: 2, Read: 2}
+
+// creation creates one volume from a restore point.
+type creation struct {
+	*Client
+	from    Point
+	data    *view.View
+	spec    metadata.VolumeSpec
+	name    string // the name that the user sees; in a rollback spec.Name is temporary
+	cluster block.ClusterID
+	own     bool // the store is the cluster's
+	// quorumKnown: spec.Quorum is the source's, not a default. quorumGiven: the user chose it.
+	quorumKnown, quorumGiven bool
+}
+
+// create creates a volume from a restore point. replaced is the volume whose name it is about to
+// take, or the zero Volume.
+func (c *Client) create(ctx context.Context, p Point, name string, replaced metadata.Volume, o Options) (metadata.Volume, error) {
+	cr, err := c.prepare(ctx, p, name, replaced, o)
+	if err != nil {
+		return metadata.Volume{}, err
+	}
+	lazy, err := cr.mayBeLazy(ctx, o.ClusterLost)
+	if err != nil {
+		return metadata.Volume{}, err
+	}
+	if lazy {
+		v, err := cr.createVolume(ctx)
+		if err == nil {
+			return cr.finishLazy(ctx, v, o.Whole)
+		}
+		if !errors.Is(err, block.NotFound) && !errors.Is(err, block.Behind) { // else the point cannot be pinned
+			return v, err
+		}
+	}
+	return cr.copyFirst(ctx)
+}
+
+// mayBeLazy reports whether the volume can depend on the store for its data: all gateways can read
+// the store, and nobody can delete or cut off the restore point (K24, K32).
+func (cr *creation) mayBeLazy(ctx context.Context, clusterLost bool) (bool, error) {
+	const first = "volume %s takes all its data over first, because "
+	if !cr.own || cr.data.Depth() >= view.MaxDepth/2 {
+		return false, nil
+	}
+	if !clusterLost && !cr.data.Within(cr.cluster) {
+		cr.notify(first+"it is in the backup of another cluster, which may delete it. If that cluster is permanently lost, --cluster-lost saves the wait", cr.name)
+		return false, nil
+	}
+	state, err := cr.clusterState(ctx)
+	if err != nil {
+		return false, err
+	}
+	if state.Ownership != record.Owned {
+		cr.notify(first+"another cluster may be using the backup store. For details, run: sextant status", cr.name)
+		return false, nil
+	}
+	r, err := cr.commit(ctx, cr.from)
+	switch {
+	case errors.Is(err, block.Behind):
+		cr.notify(first+"%v", cr.name, err)
+		return false, nil
+	case r != nil && r.Deletion != record.NotDeleting:
+		return false, block.Errorf(block.NotFound, "the backup of volume %s is being deleted", cr.from.Name)
+	case r != nil && r.Foreign != (record.Pack{}):
+		cr.notify(first+"another cluster has written to the backup of volume %s", cr.name, cr.from.Name)
+		return false, nil
+	case r != nil:
+		cr.spec.Origin.LSN = cr.from.Moment.LSN
+	}
+	return err == nil, err
+}
+
+func (c *Client) prepare(ctx context.Context, p Point, name string, replaced metadata.Volume, o Options) (*creation, error) {
+	cr := &creation{Client: c, from: p, name: cmp.Or(replaced.Name, name)}
+	info, err := c.Meta.ClusterInfo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	cr.cluster = info.Cluster
+	if cr.own, err = c.isOwnStore(ctx); err != nil {
+		return nil, err
+	}
+	if cr.data, err = p.History.View(p.Moment); err != nil {
+		return nil, err
+	}
+	if cr.spec, err = c.Spec(ctx, name, p.Backup, p.Moment, cr.data); err != nil {
+		return nil, err
+	}
+	if !replaced.ID.IsZero() {
+		cr.spec.Replaces, cr.spec.Quorum, cr.spec.Owner = replaced.ID, replaced.Quorum, replaced.Owner
+		cr.spec.MaxSize = replaced.MaxSize
+		if replaced.MaxSize < cr.spec.Geometry.Size {
+			cr.spec.MaxSize = 0
+		}
+	}
+	if o.Edit != nil {
+		o.Edit(&cr.spec)
+	}
+	cr.quorumKnown, cr.quorumGiven = cr.spec.Quorum != metadata.Quorum{}, o.Quorum != metadata.Quorum{}
+	cr.spec.Quorum = cmp.Or(o.Quorum, cr.spec.Quorum, metadata.DefaultQuorum)
+	return cr, nil
+}
+
+// Spec returns the settings for a volume that is created from a restore point with the given data.
+// The quorum is zero if the source's is unknown.
+func (c *Client) Spec(ctx context.Context, name string, from Backup, at pack.Moment, data *view.View) (metadata.VolumeSpec, error) {
+	o := &metadata.Origin{Store: from.At.Store.String(), Cluster: from.At.Cluster, Volume: from.At.ID, Name: from.Name, Moment: at.Number, Time: at.Time}
+	spec := metadata.VolumeSpec{ID: c.idFrom(from.At, at), Name: name, Geometry: data.Geometry(), Origin: o}
+	stored, err := from.Keys(ctx)
+	if err != nil {
+		return spec, err
+	}
+	source, known, err := c.clusterVolume(ctx, from.At.ID)
+	if err != nil {
+		return spec, err
+	}
+	if known {
+		spec.Quorum, spec.Owner = source.Quorum, source.Owner
+		if source.Access != nil { // the store learns of a change later
+			spec.Access = &metadata.Access{All: source.Access.All, Clients: source.Access.Clients}
+		}
+	} else {
+		if spec.Access, err = StoredAccess(ctx, from.At); err != nil {
+			return spec, err
+		}
+		owner, err := from.At.Owner(ctx)
+		if err != nil {
+			return spec, err
+		}
+		spec.Owner = metadata.Owner(owner)
+	}
+	keys, gone := stored, !known || source.Deleting
+	if !gone {
+		keys = source.Keys
+	}
+	err = c.Inherit(ctx, &spec, &metadata.Volume{ID: from.At.ID, Name: from.Name, Keys: keys}, stored, gone)
+	return spec, err
+}
+
+// createVolume creates the volume. It falls back from six copies to three only if the source's
+// number is unknown, or if the cluster is too small for six even with all its nodes.
+func (cr *creation) createVolume(ctx context.Context) (metadata.Volume, error) {
+	v, err := cr.Meta.CreateVolume(ctx, cr.spec)
+	if !errors.Is(err, block.Unavailable) || ctx.Err() != nil || cr.quorumGiven || cr.spec.Quorum != metadata.DefaultQuorum {
+		return v, err
+	}
+	nodes, failed := cr.Meta.Nodes(ctx)
+	if failed != nil {
+		return v, err
+	}
+	if cr.quorumKnown && holdsSixCopies(nodes) {
+		return v, block.Wrap(block.Unavailable, err, "volume %s needs 6 copies; try again when all nodes are active, or accept fewer with --copies 3", cr.name)
+	}
+	spec := cr.spec
+	spec.Quorum = threeCopies
+	if v, failed := cr.Meta.CreateVolume(ctx, spec); failed == nil {
+		cr.warn("volume %s has 3 copies: the cluster has no place for 6", cr.name)
+		return v, nil
+	}
+	return v, err
+}
+
+// holdsSixCopies reports whether the nodes can hold six copies, two per zone, when all are active.
+func holdsSixCopies(nodes []metadata.Node) bool {
+	copies, inZone := 0, map[block.Zone]int{}
+	for i := range nodes {
+		if n := &nodes[i]; n.State != metadata.NodeRemoved && inZone[n.Zone] < 2 {
+			inZone[n.Zone]++
+			copies++
+		}
+	}
+	return copies >= metadata.DefaultQuorum.Copies
+}
+
+// finishLazy completes a volume that is usable at once, and whose restore point is now pinned.
+func (cr *creation) finishLazy(ctx context.Context, v metadata.Volume, whole bool) (metadata.Volume, error) {
+	// The point may have been dropped or cut off between resolving and pinning it (K32).
+	if _, err := cr.reresolve(ctx, cr.from); err != nil {
+		return metadata.Volume{}, cr.discard(ctx, v, cr.name, err)
+	}
+	var tasks errgroup.Group
+	tasks.Go(func() error { return cr.storeFirstPoint(ctx, v) })
+	tasks.Go(func() error { return cr.storeSource(ctx, v) })
+	if err := tasks.Wait(); err != nil {
+		cr.warn("the backup does not know volume %s before it is used: %v", cr.name, err)
+	}
+	if !whole {
+		return v, nil
+	}
+	if err := cr.Fill(ctx, v, cr.data); err != nil {
+		return v, block.Errorf(kindOf(ctx, err), "%s. Volume %s was created and can be used, but does not have all its data yet: it copies the rest while it is attached. To remove it, run: sextant volume delete %s",
+			copyFailure(ctx, err), v.Name, v.Name)
+	}
+	return cr.Meta.Volume(ctx, v.ID.String())
+}
+
+// copyFirst creates a volume that needs no pin. It has a temporary name until it has all its data.
+func (cr *creation) copyFirst(ctx context.Context) (metadata.Volume, error) {
+	name := cr.spec.Name
+	cr.spec.Origin.Loose, cr.spec.Name = true, name+metadata.UnfinishedName
+	if left, err := cr.Meta.Volume(ctx, cr.spec.Name); err == nil && left.Origin != nil && left.Origin.Loose {
+		if err := cr.Meta.DeleteVolume(ctx, left.ID.String(), false); err != nil { // a killed command left it
+			return metadata.Volume{}, err
+		}
+	}
+	v, err := cr.createVolume(ctx)
+	if err != nil {
+		return v, err
+	}
+	if err := cr.Fill(ctx, v, cr.data); err != nil {
+		return metadata.Volume{}, cr.discard(ctx, v, cr.name, block.Errorf(kindOf(ctx, err), "%s", copyFailure(ctx, err)))
+	}
+	if err := cr.storeSource(ctx, v); err != nil {
+		cr.warn("snapshots of volume %s are found by its id only: %v", cr.from.Name, err)
+	}
+	renamed, err := cr.Meta.RenameVolume(ctx, v.ID.String(), name)
+	if err != nil {
+		return v, block.Wrap(block.KindOf(err), err, "volume %s has all its data, but could not be renamed to %s", v.Name, name)
+	}
+	return renamed, nil
+}
+
+func copyFailure(ctx context.Context, err error) string {
+	if ctx.Err() != nil {
+		return "copying the data was interrupted"
+	}
+	return "copying the data failed: " + err.Error()
+}
+
+func kindOf(ctx context.Context, err error) block.Kind {
+	if ctx.Err() != nil {
+		return block.Unavailable
+	}
+	return block.KindOf(err)
+}
+
+// discard deletes a volume that could not be completed. The error says what is left.
+func (c *Client) discard(ctx context.Context, v metadata.Volume, name string, cause error) error {
+	ctx, cancel := c.cleanupContext(ctx)
+	defer cancel()
+	if err := c.Meta.DeleteVolume(ctx, v.ID.String(), true); err != nil && !errors.Is(err, block.NotFound) {
+		return fmt.Errorf("%w. The incomplete volume %s is left (%v). To remove it, run: sextant volume delete --now %s", cause, v.Name, err, v.Name)
+	}
+	return fmt.Errorf("%w. Volume %s was not restored, and nothing was left behind", cause, name)
+}
+
+// storeSource records in the cluster's store which volume v was created from.
+func (cr *creation) storeSource(ctx context.Context, v metadata.Volume) error {
+	if !cr.own {
+		return nil
+	}
+	return view.Volume{Store: cr.Store, Cluster: cr.cluster, ID: v.ID}.SetSource(ctx, cr.from.At)
+}
+
+// storeFirstPoint stores a restore point that refers to the origin, so that the store has the volume
+// before any gateway has opened it.
+func (cr *creation) storeFirstPoint(ctx context.Context, v metadata.Volume) error {
+	keys, err := metadata.EncodeKeys(v.Keys)
+	if err != nil {
+		return err
+	}
+	at, m := cr.from.At, cr.from.Moment
+	origin := &pack.Origin{Cluster: at.Cluster, Volume: at.ID, Moment: m.Number, Time: m.Time, LSN: m.LSN}
+	info := pack.Info{
+		Cluster: cr.cluster, Volume: v.ID, VolumeName: cr.name, Name: pack.Name{Number: 1, Writer: pack.Writer(cr.random() | 1)},
+		GroupSize: v.Geometry.PGSize, AllPositions: true, Keys: keys,
+		Moments: []pack.Moment{{Number: 1, Time: cr.now(ctx), Size: v.Geometry.Size, Origin: origin}},
+	}
+	b := pack.NewBuilder()
+	b.Begin(1)
+	object, err := b.End(info)
+	if err != nil {
+		return err
+	}
+	r, err := cr.recordOf(ctx, view.Volume{Store: cr.Store, Cluster: cr.cluster, ID: v.ID})
+	if err != nil {
+		return err
+	}
+	if err := objstore.Ensure(ctx, cr.Store, info.Name.Key(info.Cluster, info.Volume, pack.Log), object); err != nil || r == nil {
+		return err
+	}
+	// This fails if a gateway has opened the volume already. Its session then commits the head.
+	_, _ = cr.records().Advance(ctx, r.Record, record.Head{Pack: client.PackOf(info.Name), Point: client.PointOf(info.Moments[0])})
+	return nil
+}

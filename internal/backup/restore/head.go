@@ -1,0 +1,214 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/times"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// commitWithin is how long a command waits for a gateway to commit a point that the store already has.
+const commitWithin = 12 * time.Second
+
+func (c *Client) records() *client.Client { return client.New(c.Meta) }
+
+// clusterState returns the state of the cluster's backup. Active is false unless the cluster keeps
+// backup records, and the client's store is the one they describe.
+func (c *Client) clusterState(ctx context.Context) (record.Cluster, error) {
+	if c.Meta == nil {
+		return record.Cluster{}, nil
+	}
+	cluster, err := c.records().Cluster(ctx)
+	if err != nil || !owner.Uses(cluster, c.Store) {
+		return record.Cluster{}, err
+	}
+	return cluster, nil
+}
+
+// tracked is a backup's record, with the cluster's state at the same time.
+type tracked struct {
+	record.Record
+	cluster record.Cluster
+}
+
+// recordOf returns the record of a backup. It returns nil without a cluster, below record.Level,
+// and for another store or another cluster's backup.
+func (c *Client) recordOf(ctx context.Context, at view.Volume) (*tracked, error) {
+	if c.Meta == nil {
+		return nil, nil
+	}
+	r, cluster, err := c.records().Record(ctx, at.ID)
+	if errors.Is(err, block.Version) || errors.Is(err, block.NotFound) {
+		return nil, nil
+	}
+	if err != nil || !cluster.Active || cluster.ID != at.Cluster || !owner.Uses(cluster, c.Store) {
+		return nil, err
+	}
+	return &tracked{r, cluster}, nil
+}
+
+// now returns the cluster's time, which restore points use (K35), or else this machine's.
+func (c *Client) now(ctx context.Context) time.Time {
+	if cluster, err := c.clusterState(ctx); err == nil && !cluster.Now.IsZero() {
+		return cluster.Now
+	}
+	return c.Clock.Now()
+}
+
+// covers reports whether a point is at or before the committed head.
+func (r *tracked) covers(m pack.Moment) bool { return m.Number <= r.Head.Point.Number }
+
+// stopped returns why no gateway can begin to back the volume up, or nil.
+func (r *tracked) stopped() error {
+	if r.Foreign != (record.Pack{}) {
+		return block.Errorf(block.Held, "another cluster has written to the backup of volume %s, so it has stopped. For details, run: sextant status", r.Name)
+	}
+	return owner.Refusal(r.cluster)
+}
+
+// headIn returns the head's restore point, if the history has it.
+func (r *tracked) headIn(h *view.History) (pack.Moment, bool) {
+	p := r.Head.Point
+	m, err := h.Resolve(p.Number, p.Time, p.LSN)
+	return m, err == nil
+}
+
+// lastPack returns the name of the last pack that counts in a store.
+func lastPack(s view.State) pack.Name {
+	switch {
+	case len(s.Log) > 0:
+		return s.Log[len(s.Log)-1].Name
+	case s.Manifest != nil:
+		return s.Manifest.Log
+	}
+	return pack.Name{}
+}
+
+// checkOwn compares a point that was found by time with the cluster's record (K32). If another
+// cluster wrote the point, it returns the head instead. atEnd says that the requested time is later
+// than the stored history.
+func (c *Client) checkOwn(ctx context.Context, p Point, atEnd bool) (Point, error) {
+	before, err := c.recordOf(ctx, p.At)
+	if err != nil || before == nil || before.OwesAdoption() {
+		return p, err
+	}
+	if atEnd && before.State != record.Live && !before.Final && !before.Unproven {
+		c.warn("volume %s was deleted before its last writes were known to be stored, so they may be missing", p.Name)
+	}
+	head, hasHead := before.headIn(p.History)
+	if hasHead && before.covers(p.Moment) {
+		return p, nil
+	}
+	state, err := p.At.Find(ctx, pack.NewReader())
+	if err != nil {
+		return p, err
+	}
+	end := client.PackOf(lastPack(state))
+	if atEnd && before.Judge(end) == record.Behind && p.Moment.Number < before.Head.Point.Number {
+		return p, block.Errorf(block.Corrupt, "the backup of volume %s has lost what was written after %s, although it was stored up to %s: %s takes the last restore point that is left",
+			p.Name, times.Format(p.Time()), times.Format(before.Head.Point.Time), c.timeHint(p.Backup, p.Moment))
+	}
+	after, err := c.recordOf(ctx, p.At) // it knows every session that began before the listing
+	if err != nil || after == nil || after.OwesAdoption() {
+		return p, err
+	}
+	if v := after.Judge(end); v != record.Foreign && v != record.Disowned {
+		return p, nil
+	}
+	if !hasHead {
+		return p, block.Errorf(block.Corrupt, "another cluster has written to the backup of volume %s, so its state of %s may be that cluster's. Restore a snapshot instead, or accept that state with --point %d. For details, run: sextant status",
+			p.Name, times.Format(p.Time()), p.Moment.Number)
+	}
+	c.warn("another cluster has written to the backup of volume %s. Its restore points are ignored, so writes after %s may be missing. For details, run: sextant status", p.Name, times.Format(head.Taken()))
+	p.Moment = head
+	return p, nil
+}
+
+// commit has the head advanced to p, so that no takeover can cut p off (K32). It returns the record,
+// which is nil if the backup has none. Error kind: Behind: the head cannot be advanced that far.
+func (c *Client) commit(ctx context.Context, p Point) (*tracked, error) {
+	r, err := c.recordOf(ctx, p.At)
+	if err != nil || r == nil || r.covers(p.Moment) {
+		return r, err
+	}
+	if mutant.On(mutant.PinBeyondHead) {
+		return nil, nil
+	}
+	waiting, cancel := c.withTimeout(ctx, commitWithin)
+	defer cancel()
+	for {
+		var advanced record.Record
+		if advanced, err = c.advance(waiting, p); err == nil {
+			r.Record = advanced
+		}
+		switch {
+		case ctx.Err() != nil:
+			return r, ctx.Err()
+		case err == nil && r.covers(p.Moment):
+			return r, nil
+		case (errors.Is(err, block.Stale) || errors.Is(err, block.Closed)) && c.sleep(waiting, 10*pollInterval) == nil:
+			continue
+		case waiting.Err() != nil:
+			err = errors.New("its gateway has not confirmed it in time")
+		case err == nil:
+			err = errors.New("a gateway that has since lost the volume stored it")
+		}
+		return r, block.Errorf(block.Behind, "the restore point of volume %s at %s is not committed: %v", p.Name, times.Format(p.Time()), err)
+	}
+}
+
+// advance makes one attempt to advance the head to p. Error kinds: Stale and Closed: try again.
+func (c *Client) advance(ctx context.Context, p Point) (record.Record, error) {
+	r, err := c.records().Sync(ctx, p.At.ID)
+	if err != nil || p.Moment.Number <= r.Head.Point.Number {
+		return r, err
+	}
+	end, err := storedEnd(ctx, p.At)
+	if err != nil || r.Judge(end.Pack) != record.Followable {
+		return r, err
+	}
+	advanced, err := c.records().Advance(ctx, r, end)
+	if !errors.Is(err, block.Held) {
+		return advanced, err
+	}
+	if _, err := c.Meta.TakeMoment(ctx, p.At.ID); err != nil { // a session commits its head before it answers
+		return r, err
+	}
+	r, _, err = c.records().Record(ctx, p.At.ID)
+	return r, err
+}
+
+// storedEnd returns the last pack of the stored history, with the newest complete point in its log.
+func storedEnd(ctx context.Context, at view.Volume) (end record.Head, err error) {
+	reader := pack.NewReader()
+	state, err := at.Find(ctx, reader)
+	if err != nil {
+		return end, err
+	}
+	end.Pack = client.PackOf(lastPack(state))
+	for i, l := range slices.Backward(state.Log) {
+		p, err := at.Open(ctx, reader, pack.Log, l)
+		if err != nil {
+			return end, err
+		}
+		if i == len(state.Log)-1 {
+			end.Digest = record.Digest(p.Digest)
+		}
+		for _, m := range slices.Backward(p.Moments) {
+			if m.Lacks == "" {
+				end.Point = client.PointOf(m)
+				return end, nil
+			}
+		}
+	}
+	return end, nil
+}
