@@ -74,7 +74,10 @@ func adminFor(args []string, run adminRun) cli.ActionFunc {
 		}
 		defer m.Close()
 		defer w.stop()
-		return w.explained(asMeant(ctx, c, m, run(ctx, c, m)))
+		if err := w.explained(asMeant(ctx, c, m, run(ctx, c, m))); err != nil {
+			return err
+		}
+		return showDone(c)
 	}
 }
 

@@ -18,29 +18,30 @@ type output struct {
 
 func only(value any) []output { return []output{{value: value}} }
 
-// outputs has a row for each command that takes --output. Nil: it prints nothing on standard output.
+// outputs has a row for each command that takes --output.
 func outputs() map[string][]output {
 	volume, keys, certs, group := only(volumeJSON{}), only(keysJSON{}), only([]certJSON{}), output{value: pgJSON{}}
+	done := only(doneJSON{})
 	zone := []output{group, {when: "with --all", value: zoneJSON{}}}
 	return map[string][]output{
 		"volume create": volume, "volume show": volume, "volume resize": volume, "volume rename": volume, "volume set": volume,
 		"volume allow": volume, "volume disallow": volume, "volume restore": volume, "volume clone": volume, "volume undelete": volume,
-		"volume list": only([]volumeJSON{}), "volume rollback": only(rolledBackJSON{}), "volume delete": nil,
+		"volume list": only([]volumeJSON{}), "volume rollback": only(rolledBackJSON{}), "volume delete": done,
 		"volume key list": keys, "volume key add": keys, "volume key remove": keys, "volume key renew": keys,
 		"quota set": only([]quotaJSON{}), "quota list": only([]quotaJSON{}),
 		"attach":    only([]attachedJSON{}),
 		"node list": only([]nodeJSON{}), "node show": only(nodeJSON{}),
-		"node scrub": nil, "node drain": nil, "node replace": nil, "node activate": nil, "node remove": nil, "node maintenance": nil,
+		"node scrub": done, "node drain": done, "node replace": done, "node activate": done, "node remove": done, "node maintenance": done,
 		"pg list": only([]pgJSON{}), "pg show": {group, {when: "with --digest", value: digestJSON{}}}, "pg replace": {group},
 		"pg reduce": zone, "pg restore": zone, "pg trust": {{when: "for one group, without --segment", value: []standJSON{}}},
-		"member list": only([]memberJSON{}), "member remove": nil,
+		"member list": only([]memberJSON{}), "member remove": done,
 		"status": only(statusJSON{}), "events": only([]eventJSON{}),
-		"cluster show": only(clusterJSON{}), "cluster set": only([]settingJSON{}), "cluster upgrade": only(levelJSON{}), "cluster remove-gateway": nil,
-		"cluster rebalance": only(balanceJSON{}), "cluster pause": nil,
+		"cluster show": only(clusterJSON{}), "cluster set": only([]settingJSON{}), "cluster upgrade": only(levelJSON{}), "cluster remove-gateway": done,
+		"cluster rebalance": only(balanceJSON{}), "cluster pause": done,
 		"backup list": only([]savedJSON{}), "backup verify": only([]faultJSON{}), "backup export": only(exportJSON{}),
 		"backup check": only(checkedJSON{}), "backup flush": only(flushJSON{}), "backup restore-cluster": only([]restoredJSON{}),
-		"backup gc": only([]agingJSON{}), "backup delete": nil,
-		"snapshot create": only(snapshotJSON{}), "snapshot list": only([]snapshotJSON{}), "snapshot delete": nil,
+		"backup gc": only([]agingJSON{}), "backup delete": only([]deletedJSON{}),
+		"snapshot create": only(snapshotJSON{}), "snapshot list": only([]snapshotJSON{}), "snapshot delete": only(snapshotJSON{}),
 		"cert init": certs, "cert make": certs, "cert show": certs, "cert renew": certs, "key make": only(keyJSON{}),
 		"inspect index": only([]indexJSON{}), "inspect checkpoint": only([]logstore.CheckpointInfo{}),
 		"inspect log": {
