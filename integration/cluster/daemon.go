@@ -196,7 +196,13 @@ func (d *Daemon) Pause() error {
 	if err := d.signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	waitStopped(r.pid)
+	// A stop is lost if it arrives while a daemon that has just started executes itself again.
+	for !isStopped(r.pid) && r.signal(syscall.SIGSTOP) {
+		select {
+		case <-r.exited:
+		case <-time.After(time.Millisecond):
+		}
+	}
 	return nil
 }
 

@@ -16,13 +16,10 @@ func waitDead(pid int) {
 	}
 }
 
-// waitStopped waits until all threads of the child pid stand still, or it has
+// isStopped reports whether all threads of the child pid have stopped, or it has
 // ended: kill(2) with SIGSTOP returns before that.
-func waitStopped(pid int) {
-	for {
-		err := unix.Waitid(unix.P_PID, pid, nil, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil)
-		if !errors.Is(err, unix.EINTR) {
-			return
-		}
-	}
+func isStopped(pid int) bool {
+	var info unix.Siginfo
+	err := unix.Waitid(unix.P_PID, pid, &info, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
+	return info.Signo != 0 || err != nil && !errors.Is(err, unix.EINTR)
 }
