@@ -10,7 +10,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
-	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
@@ -117,9 +116,6 @@ func (g *Gate) round(ctx context.Context, s objstore.Store, c record.Cluster) (r
 	if err != nil {
 		return c, err
 	}
-	if mutant.On(mutant.ForeignTokenIgnored) {
-		seen = nil
-	}
 	token, c, err := g.records.DrawToken(ctx, c.Generation, seen)
 	if err != nil || token == (record.Token{}) {
 		return c, err
@@ -138,12 +134,8 @@ func (g *Gate) round(ctx context.Context, s objstore.Store, c record.Cluster) (r
 	if err != nil {
 		return c, err
 	}
-	listed := seen
-	if mutant.On(mutant.ForeignTokenIgnored) {
-		seen = []record.Token{token}
-	}
 	if c, err = g.records.ConfirmToken(ctx, c.Generation, token, seen); err == nil && c.Ownership == record.Owned {
-		for _, t := range listed[min(len(listed), tokensKept):] {
+		for _, t := range seen[min(len(seen), tokensKept):] {
 			_ = s.Delete(ctx, tokenKey(c.ID, t)) // the next round tries again
 		}
 	}

@@ -50,7 +50,7 @@ func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion
 	if mutant.On(mutant.DeleteBeforeCommit) {
 		_, _ = Objects(ctx, at)
 	}
-	r, err := env.Records.BeginDelete(ctx, c.Generation, id, why)
+	r, err := env.begin(ctx, c.Generation, id, why)
 	if err != nil {
 		return 0, err
 	}
@@ -61,10 +61,7 @@ func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion
 		}
 	}
 	n, err := remove(ctx, at, func() error {
-		if _, err := env.Gate.Confirm(ctx, env.Store); err != nil {
-			return err
-		}
-		_, err := env.Records.BeginDelete(ctx, c.Generation, id, record.Automatic)
+		_, err := env.begin(ctx, c.Generation, id, record.Automatic)
 		return unlessFinished(ctx, env, id, err)
 	})
 	if err == nil {
@@ -74,6 +71,18 @@ func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion
 		return n, nil
 	}
 	return n, err
+}
+
+// begin commits or confirms a deletion. It runs a token round if the last one is no longer fresh.
+func (env Env) begin(ctx context.Context, g record.Generation, id block.VolumeID, why record.Deletion) (record.Record, error) {
+	r, err := env.Records.BeginDelete(ctx, g, id, why)
+	if !errors.Is(err, block.Behind) {
+		return r, err
+	}
+	if _, err := env.Gate.Confirm(ctx, env.Store); err != nil {
+		return r, err
+	}
+	return env.Records.BeginDelete(ctx, g, id, why)
 }
 
 // unlessFinished replaces a refusal with errFinished if the backup is no longer being deleted.

@@ -1,0 +1,266 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+const (
+	// lostAfter is how long a fault must last before it counts as damage.
+	lostAfter = 5 * time.Minute
+	// The pause before a suspected fault is looked at again doubles from firstPause to lastPause.
+	firstPause = 4 * time.Second
+	lastPause  = time.Minute
+	// staleTries bounds how often a check starts over because the record has changed.
+	staleTries = 3
+)
+
+// Checker checks the backups of one gateway's tasks. It is safe for concurrent use, and has the
+// history of only one volume in memory, besides those whose content is being read (K40).
+type Checker struct {
+	records *client.Client
+	clock   clock.Clock
+	busy    chan struct{} // holds a value during an inspection
+}
+
+// New returns a checker.
+func New(records *client.Client, c clock.Clock) *Checker {
+	return &Checker{records: records, clock: c, busy: make(chan struct{}, 1)}
+}
+
+// Volume checks a volume's backup and reports the result, which adopts the backup if that is owed.
+// With content it also reads all data. Damage is a result, not an error. It returns the record
+// afterwards. Error kinds: Stale; Unavailable; those of the store.
+func (c *Checker) Volume(ctx context.Context, s objstore.Store, id block.VolumeID, content bool) (r record.Record, err error) {
+	if content {
+		if err := c.content(ctx, s, id); err != nil {
+			return r, err
+		}
+	}
+	for range staleTries {
+		var x *inspection
+		if x, err = c.settle(ctx, s, id); err != nil {
+			return r, err
+		}
+		if x.foreign != (record.Pack{}) {
+			if _, err := c.records.ReportForeign(ctx, x.record, x.foreign); err != nil {
+				return r, err
+			}
+		}
+		x.found.Content = content
+		if r, err = c.records.Checked(ctx, x.record, x.found); !errors.Is(err, block.Stale) {
+			break
+		}
+	}
+	return r, err
+}
+
+// read returns a volume's record and its place in the store.
+func (c *Checker) read(ctx context.Context, s objstore.Store, id block.VolumeID) (record.Record, view.Volume, error) {
+	r, cluster, err := c.records.Record(ctx, id)
+	if err == nil && !owner.Uses(cluster, s) {
+		err = block.Errorf(block.Stale, "%s is no longer the cluster's backup store", s)
+	}
+	return r, view.Volume{Store: s, Cluster: cluster.ID, ID: id}, err
+}
+
+func (c *Checker) lock(ctx context.Context) (unlock func(), err error) {
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case c.busy <- struct{}{}:
+		return func() { <-c.busy }, nil
+	}
+}
+
+func (c *Checker) inspect(ctx context.Context, s objstore.Store, id block.VolumeID) (*inspection, error) {
+	unlock, err := c.lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	r, at, err := c.read(ctx, s, id)
+	if err != nil {
+		return nil, err
+	}
+	return inspect(ctx, at, r)
+}
+
+// settle inspects a backup until each fault has either disappeared or been reported.
+func (c *Checker) settle(ctx context.Context, s objstore.Store, id block.VolumeID) (*inspection, error) {
+	w := watch{clock: c.clock}
+	for {
+		x, err := c.inspect(ctx, s, id)
+		if err != nil {
+			return nil, err
+		}
+		if x.record.Repair().Reset || x.record.Deletion != record.NotDeleting {
+			return x, nil // the faults are known, or intended
+		}
+		if w.generation != x.record.Generation {
+			w = watch{clock: c.clock, generation: x.record.Generation}
+		}
+		confirmed, pending, err := w.confirm(ctx, s, x.faults)
+		if err != nil {
+			return nil, err
+		}
+		if err := report(ctx, c.records, x.record, confirmed, x.groupSize); err != nil {
+			return nil, err
+		}
+		if len(confirmed) > 0 || len(pending) == 0 { // one reset repairs all
+			return x, nil
+		}
+		if err := w.pause(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// content reads all data of a backup, and reports the damage.
+func (c *Checker) content(ctx context.Context, s objstore.Store, id block.VolumeID) error {
+	r, at, err := c.read(ctx, s, id)
+	if err != nil {
+		return err
+	}
+	h, err := view.Open(ctx, at)
+	if view.Unreadable(err) {
+		return nil // the inspection reports it
+	}
+	if err != nil {
+		return err
+	}
+	var mu sync.Mutex
+	var corrupt, absent []view.Fault
+	err = h.Verify(ctx, func(block.ByteCount) {}, func(f view.Fault) {
+		mu.Lock()
+		defer mu.Unlock()
+		_, of, _ := volumeOf(f.Key)
+		switch {
+		case f.Key == h.Lost().Key, f.Key == h.Fallback().Key: // the inspection finds these too
+		case of == id && !errors.Is(f.Err, block.Corrupt):
+			absent = append(absent, f)
+		default:
+			corrupt = append(corrupt, f)
+		}
+	})
+	if err := errors.Join(err, Report(ctx, c.records, s, corrupt)); err != nil || len(absent) == 0 {
+		return err
+	}
+	return c.settleAbsent(ctx, s, r, absent)
+}
+
+// settleAbsent decides about objects that were listed but could not be read.
+func (c *Checker) settleAbsent(ctx context.Context, s objstore.Store, r record.Record, absent []view.Fault) error {
+	sortFaults(absent)
+	for w := (watch{clock: c.clock, onlyMissing: true}); ; {
+		confirmed, pending, err := w.confirm(ctx, s, absent)
+		if err != nil {
+			return err
+		}
+		if len(confirmed) > 0 {
+			x, err := c.inspect(ctx, s, r.Volume)
+			if err != nil {
+				return err
+			}
+			if confirmed = slices.DeleteFunc(confirmed, func(f view.Fault) bool { return !x.needed[f.Key] }); len(confirmed) > 0 {
+				return report(ctx, c.records, r, confirmed, x.groupSize)
+			}
+		}
+		if absent = pending; len(absent) == 0 {
+			return block.Errorf(block.Unavailable, "some objects could not be read at the time, so the content check must be repeated")
+		}
+		if err := w.pause(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// presence is what the store says about one key.
+type presence uint8
+
+const (
+	missing  presence = iota // a read fails
+	unlisted                 // a read succeeds, but the listing is late
+	listed
+)
+
+func probe(ctx context.Context, s objstore.Store, k objstore.Key) (presence, error) {
+	if there, err := exists(ctx, s, k); !there {
+		return missing, err
+	}
+	found, err := objstore.First(ctx, s, string(k), "", 1)
+	if len(found) == 0 || found[0].Key != k {
+		return unlisted, err
+	}
+	return listed, nil
+}
+
+// suspect is a fault that has looked the same since a time.
+type suspect struct {
+	presence presence
+	since    time.Duration
+}
+
+// watch follows suspected faults over time.
+type watch struct {
+	clock       clock.Clock
+	generation  record.Generation
+	onlyMissing bool // an object that can be read is no longer suspected
+	suspects    map[objstore.Key]suspect
+	wait        time.Duration
+}
+
+// confirm returns the faults that count as damage now, and those that must be looked at again. It
+// forgets suspects that are not among faults.
+func (w *watch) confirm(ctx context.Context, s objstore.Store, faults []view.Fault) (confirmed, pending []view.Fault, err error) {
+	now, before := w.clock.Elapsed(), w.suspects
+	w.suspects = map[objstore.Key]suspect{}
+	for _, f := range faults[:min(len(faults), record.MaxDamage)] {
+		if errors.Is(f.Err, block.Corrupt) || mutant.On(mutant.First404Believed) {
+			confirmed = append(confirmed, f)
+			continue
+		}
+		p, err := probe(ctx, s, f.Key)
+		if err != nil {
+			return nil, nil, err
+		}
+		if w.onlyMissing && p != missing {
+			continue
+		}
+		x, known := before[f.Key]
+		if !known || x.presence != p {
+			x = suspect{p, now}
+		}
+		switch w.suspects[f.Key] = x; {
+		case now-x.since < lostAfter:
+			pending = append(pending, f)
+		case p == unlisted:
+			return nil, nil, block.Errorf(block.Unavailable, "%s has the object %s but does not list it", s, f.Key)
+		default:
+			confirmed = append(confirmed, f)
+		}
+	}
+	return confirmed, pending, nil
+}
+
+func (w *watch) pause(ctx context.Context) error {
+	w.wait = min(max(2*w.wait, firstPause), lastPause)
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-w.clock.After(w.wait):
+		return nil
+	}
+}

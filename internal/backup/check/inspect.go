@@ -1,0 +1,315 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// lookupsPerScan is how many pins are looked up one by one. For more, one pass over all restore
+// points is cheaper.
+const lookupsPerScan = 4
+
+// inspection is one comparison of a history with a record that was read before it.
+type inspection struct {
+	at     view.Volume
+	record record.Record
+	reader *pack.Reader
+	state  view.State
+
+	found     record.Check
+	groupSize block.ByteCount
+	foreign   record.Pack           // the first pack of another cluster in the history
+	faults    []view.Fault          // not yet confirmed
+	needed    map[objstore.Key]bool // the objects that the history consists of
+}
+
+// inspect reads a volume's listings, its manifest and the indexes of its packs, but no data.
+func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection, error) {
+	x := &inspection{at: at, record: r, reader: pack.NewReader(), needed: map[objstore.Key]bool{}}
+	h, err := x.history(ctx)
+	switch {
+	case errors.Is(err, block.Corrupt), errors.Is(err, block.Version), errors.Is(err, objstore.ErrArchived):
+		x.found.Unreadable = err.Error()
+		if errors.Is(err, block.Corrupt) {
+			x.faults = append(x.faults, view.Fault{Err: err})
+		}
+	case errors.Is(err, block.NotFound):
+		return nil, block.Errorf(block.Unavailable, "the backup changed while it was checked: %v", err)
+	case err != nil:
+		return nil, err
+	}
+	if err := x.snapshots(ctx); err != nil {
+		return nil, err
+	}
+	if err == nil {
+		if err := x.resolvePins(h); err != nil {
+			return nil, err
+		}
+		x.findGone()
+	}
+	if x.found.Unreadable != "" {
+		if x.found.Sources, err = at.Sources(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return x, x.highestEpoch(ctx)
+}
+
+// history compares the chain and the runs with the record. It returns nil if the store has no history.
+func (x *inspection) history(ctx context.Context) (h *view.History, err error) {
+	if x.state, err = x.at.Find(ctx, x.reader); err != nil {
+		return nil, err
+	}
+	s := &x.state
+	if s.Manifest == nil && len(s.Log) == 0 && s.Lost == (pack.Name{}) && s.Fallback.Err == nil {
+		return nil, x.compareHead(ctx)
+	}
+	if h, err = view.Open(ctx, x.at); errors.Is(err, block.NotFound) && s.Fallback.Err != nil {
+		err = s.Fallback.Err
+	}
+	if err != nil {
+		return nil, err
+	}
+	x.found.Name = h.Name()
+	for _, o := range h.Origins() {
+		x.found.Origins = append(x.found.Origins, record.Origin{Cluster: o.Cluster, Volume: o.Volume, Point: record.Point{Number: o.Moment, Time: o.Time, LSN: o.LSN}})
+	}
+	for _, f := range []view.Fault{h.Fallback(), h.Lost()} {
+		if f.Err != nil {
+			x.faults, x.needed[f.Key] = append(x.faults, f), true
+			x.found.Unreadable = string(f.Key) + ": " + f.Err.Error()
+		}
+	}
+	if err := x.compareRuns(ctx); err != nil {
+		return nil, err
+	}
+	if err := x.findEnd(ctx, h); err != nil {
+		return nil, err
+	}
+	return h, x.compareHead(ctx)
+}
+
+func (x *inspection) key(n pack.Name, f pack.Folder) objstore.Key {
+	return n.Key(x.at.Cluster, x.at.ID, f)
+}
+
+// compareRuns checks that every pack that the manifest names is listed with its size.
+func (x *inspection) compareRuns(ctx context.Context) error {
+	m := x.state.Manifest
+	if m == nil {
+		return nil
+	}
+	x.groupSize = m.GroupSize
+	listed, err := x.at.List(ctx, pack.Runs)
+	if err != nil {
+		return err
+	}
+	sizes := make(map[pack.Name]block.ByteCount, len(listed))
+	for _, l := range listed {
+		sizes[l.Name] = l.Size
+	}
+	for _, run := range m.Runs {
+		x.found.Highest = max(x.found.Highest, run.Last)
+		for _, f := range run.Files {
+			fault := view.Fault{Key: x.key(f.Name, pack.Runs), First: pack.Moment{Number: run.First}}
+			switch size, ok := sizes[f.Name]; {
+			case !ok:
+				fault.Err = block.Errorf(block.NotFound, "it is missing")
+			case size != f.Size:
+				fault.Err = block.Errorf(block.Corrupt, "it has %d bytes instead of %d", size, f.Size)
+			}
+			if fault.Err != nil && !x.needed[fault.Key] {
+				x.faults = append(x.faults, fault)
+			}
+			x.needed[fault.Key] = true
+		}
+	}
+	return nil
+}
+
+// ours reports whether the history may end with a pack, and notes the first pack of another cluster.
+func (x *inspection) ours(n pack.Name) bool {
+	verdict := x.record.Judge(client.PackOf(n))
+	if (verdict == record.Foreign || verdict == record.Disowned) && x.foreign == (record.Pack{}) {
+		x.foreign = client.PackOf(n)
+	}
+	return verdict == record.Behind || verdict == record.Followable
+}
+
+// findEnd finds the last readable pack that this cluster may follow (K31), and the newest complete
+// restore point up to it.
+func (x *inspection) findEnd(ctx context.Context, h *view.History) error {
+	end, last := &x.found.End, x.found.Highest
+	if m := x.state.Manifest; m != nil && x.ours(m.Log) {
+		end.Pack, end.Digest = client.PackOf(m.Log), record.Digest(m.LogDigest)
+	}
+	own, cut := 0, x.foreign != (record.Pack{})
+	for _, l := range x.state.Log {
+		key := x.key(l.Name, pack.Log)
+		x.needed[key] = true
+		if cut = !x.ours(l.Name) || cut || key == h.Lost().Key; !cut {
+			own++
+		}
+	}
+	for i, l := range slices.Backward(x.state.Log[:own]) {
+		p, err := x.at.Open(ctx, x.reader, pack.Log, l)
+		if err != nil {
+			return err
+		}
+		if i == own-1 {
+			end.Pack, end.Digest, x.groupSize = client.PackOf(l.Name), record.Digest(p.Digest), p.GroupSize
+		}
+		for _, m := range slices.Backward(p.Moments) {
+			x.found.Highest = max(x.found.Highest, m.Number)
+			if m.Lacks == "" && !h.InGap(m.Number) {
+				end.Point = client.PointOf(m)
+				return nil
+			}
+		}
+	}
+	if end.Pack == (record.Pack{}) {
+		return nil
+	}
+	return h.Points(func(m pack.Moment) bool {
+		if m.Number <= last {
+			end.Point = client.PointOf(m)
+		}
+		return m.Number < last
+	})
+}
+
+// compareHead notes a fault if the history ends before the committed head.
+func (x *inspection) compareHead(ctx context.Context) error {
+	head, end := x.record.Head, x.found.End
+	if end.Pack == head.Pack && end.Digest != head.Digest && end.Digest != 0 && head.Digest != 0 {
+		x.faults = append(x.faults, view.Fault{Key: x.key(client.NameOf(head.Pack), pack.Log), Err: block.Errorf(block.Corrupt, "it is not the pack that was uploaded")})
+	}
+	if end.Pack.Compare(head.Pack) >= 0 || x.foreign != (record.Pack{}) || x.found.Unreadable != "" {
+		return nil
+	}
+	if x.record.OwesAdoption() { // a new store may have less, but then it does not have the head either
+		if there, err := exists(ctx, x.at.Store, x.key(client.NameOf(head.Pack), pack.Log)); !there {
+			return err
+		}
+	}
+	next := client.NameOf(head.Pack)
+	if next.Number = 1; end.Pack.Session() == head.Pack.Session() {
+		next.Number = pack.Number(end.Pack.Number) + 1
+	}
+	x.faults = append(x.faults, view.Fault{
+		Key: x.key(next, pack.Log), First: pack.Moment{Number: end.Point.Number + 1},
+		Err: block.Errorf(block.NotFound, "the history ends before pack %v, which was stored", head.Pack),
+	})
+	x.needed[x.key(next, pack.Log)] = true
+	return nil
+}
+
+// snapshots reads the snapshots in the store. It rewrites damaged ones that the record knows.
+func (x *inspection) snapshots(ctx context.Context) error {
+	names, err := x.at.Names(ctx)
+	if damaged(err) && x.record.Deletion == record.NotDeleting {
+		for _, s := range x.record.Snapshots {
+			if _, err := x.at.Name(ctx, s.Name); errors.Is(err, block.Corrupt) {
+				if err := x.at.SetName(ctx, view.Named{Name: s.Name, Moment: s.Point.Number, Time: s.Point.Time}); err != nil {
+					return err
+				}
+			}
+		}
+		names, err = x.at.Names(ctx)
+	}
+	if damaged(err) {
+		x.found.Unreadable = err.Error() // an unknown pin: nothing of this volume may expire
+	} else if err != nil {
+		return err
+	}
+	for _, n := range names {
+		x.found.Snapshots = append(x.found.Snapshots, record.Snapshot{Name: n.Name, Point: record.Point{Number: n.Moment, Time: n.Time.UTC()}})
+	}
+	return nil
+}
+
+// damaged reports whether joined errors show damage, and no failure of the store.
+func damaged(err error) bool {
+	return errors.Is(err, block.Corrupt) && !errors.Is(err, block.Unavailable) && !errors.Is(err, block.Invalid)
+}
+
+// resolvePins lists the pinned points that the history does not have. h may be nil.
+func (x *inspection) resolvePins(h *view.History) error {
+	pins := map[block.MomentNumber]record.Point{}
+	for _, s := range slices.Concat(x.found.Snapshots, x.record.Snapshots) {
+		pins[s.Point.Number] = s.Point
+	}
+	for _, c := range x.record.Cloned {
+		pins[c.Point.Number] = c.Point
+	}
+	if h != nil && len(pins) > lookupsPerScan {
+		err := h.Points(func(m pack.Moment) bool {
+			if p, ok := pins[m.Number]; ok && p.Matches(client.PointOf(m)) {
+				delete(pins, m.Number)
+			}
+			return len(pins) > 0
+		})
+		if err != nil && !view.Unreadable(err) {
+			return err
+		}
+	}
+	for _, n := range slices.Sorted(maps.Keys(pins)) {
+		if h != nil {
+			_, err := h.Resolve(n, pins[n].Time, pins[n].LSN)
+			if err == nil {
+				continue
+			}
+			if !view.Unreadable(err) {
+				return err
+			}
+		}
+		x.found.Lost = append(x.found.Lost, n)
+	}
+	return nil
+}
+
+// findGone lists the damaged objects that no restore point needs any more, and that owe no repair.
+func (x *inspection) findGone() {
+	for _, d := range x.record.Damage {
+		if (d.Repaired || x.record.State == record.Purged) && d.Object != "" && !x.needed[objstore.Key(d.Object)] {
+			x.found.Gone = append(x.found.Gone, d.Object)
+		}
+	}
+}
+
+// highestEpoch finds the highest epoch in any object's name, whether the history reaches it or not.
+func (x *inspection) highestEpoch(ctx context.Context) error {
+	for _, f := range []pack.Folder{pack.Log, pack.Manifests} {
+		for o, err := range objstore.All(ctx, x.at.Store, pack.Root(x.at.Cluster, x.at.ID)+string(f)+"/", "") {
+			if err != nil {
+				return err
+			}
+			if n, ok := pack.ParseKey(o.Key); ok && x.key(n, f) == o.Key {
+				x.found.Epoch = max(x.found.Epoch, n.Epoch)
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// exists reads an object by its exact key, which a late listing does not affect.
+func exists(ctx context.Context, s objstore.Store, k objstore.Key) (bool, error) {
+	switch _, err := s.Get(ctx, k, 0, 1); {
+	case errors.Is(err, block.NotFound):
+		return false, nil
+	case err == nil, errors.Is(err, block.Corrupt), errors.Is(err, objstore.ErrArchived):
+		return true, nil
+	default:
+		return false, err
+	}
+}
