@@ -47,10 +47,9 @@ var (
 	fullScale  = scale{4 * block.GiB, 5 * time.Second, 3, Jobs}
 	quickScale = scale{1 * block.GiB, 2 * time.Second, 1, Jobs}
 	cephScale  = scale{2 * block.GiB, 5 * time.Second, 3, durable(eight)}
+	// Two builds differ little, so they need more rounds. Their twelve copies share one disk.
+	beforeScale = scale{1 * block.GiB, 3 * time.Second, 5, durable(eight)}
 )
-
-// beforeRounds is the number of rounds when two builds are compared. Their differences are small.
-const beforeRounds = 5
 
 // Result is one line of the comparison.
 type Result struct {
@@ -91,8 +90,7 @@ func Compare(ctx context.Context, c Config) (Run, error) {
 		sc = cephScale
 	}
 	if c.Before != "" {
-		sc.jobs = durable(eight)
-		sc.rounds = beforeRounds
+		sc = beforeScale
 	}
 	if c.Quick {
 		sc.size, sc.runtime, sc.rounds = quickScale.size, quickScale.runtime, quickScale.rounds
