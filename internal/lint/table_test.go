@@ -205,7 +205,7 @@ var table = map[string]place{
 		why: "what of a history stays is decided by its moments alone"},
 	"s3sync/curate": {level: 2, may: append([]string{"s3sync/keep", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...), noFiles: true, noClock: true, typed: true,
 		why: "who merges needs a store and somebody who confirms its epoch, but no volume"},
-	"s3sync/origin": {level: 3, may: append([]string{"internal/backup/bulk", "metadata", "s3sync/objstore", "s3sync/view", "volume"}, nouns...), noFiles: true, noClock: true, typed: true,
+	"s3sync/origin": {level: 3, may: append([]string{"internal/backup/bulk", "metadata", "s3sync/objstore", "s3sync/pack", "s3sync/view", "volume"}, nouns...), noFiles: true, noClock: true, typed: true,
 		why: "it reads the backup for volumes, and neither knows the other"},
 	"internal/backup/uplink": {level: 3, may: []string{"internal/block", "metadata", "s3sync/objstore", "s3sync/pack", "volume"}, noFiles: true, noClock: true,
 		why: "the uploader's interfaces to volumes and to the agent, kept out of the public API"},

@@ -14,6 +14,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume"
 )
@@ -72,20 +73,17 @@ func (o *Origin) view(ctx context.Context) (*view.View, error) {
 		}
 		began := o.cfg.Clock.Now()
 		s = objstore.Patient(s, o.cfg.Clock, patience, nil)
-		h, err := view.NewPacksIn(o.scope).Open(o.ctx, view.Volume{Store: s, Cluster: o.of.Cluster, ID: o.of.Volume, Keys: view.NewKeys(o.ctx, o.cfg.Unlock)})
-		if err != nil {
-			return nil, err
-		}
+		source := view.Volume{Store: s, Cluster: o.of.Cluster, ID: o.of.Volume, Keys: view.NewKeys(o.ctx, o.cfg.Unlock)}
 		at := o.of.Time
 		if !at.After(time.Unix(0, 0)) { // how an absent time is decoded
 			at = time.Time{}
 		}
-		m, err := h.Resolve(o.of.Moment, at, o.of.LSN)
+		v, err := view.NewPacksIn(o.scope).Origin(o.ctx, source, pack.Origin{Moment: o.of.Moment, Time: at, LSN: o.of.LSN})
 		if err != nil {
 			return nil, err
 		}
 		o.cfg.Logger.Info("a volume takes its data over from the backup", "of", o.of.Name, "as it was at", o.of.Time, "found in", o.cfg.Clock.Now().Sub(began))
-		return h.View(m)
+		return v, nil
 	})
 }
 

@@ -126,15 +126,7 @@ func (h *History) file(folder pack.Folder, f pack.File) *file {
 // below returns the view of an origin.
 func (h *History) below(o pack.Origin) (*View, error) {
 	v := h.volume
-	other, err := h.packs.history(h.ctx, Volume{Store: v.Store, Cluster: o.Cluster, ID: o.Volume, Keys: v.Keys}, h.depth+1, false)
-	if err != nil {
-		return nil, err
-	}
-	m, err := other.Resolve(o.Moment, o.Time, o.LSN)
-	if err != nil {
-		return nil, err
-	}
-	return other.view(other.layerOf(m.Number), m)
+	return h.packs.origin(h.ctx, Volume{Store: v.Store, Cluster: o.Cluster, ID: o.Volume, Keys: v.Keys}, o, h.depth+1)
 }
 
 // openLayers summarizes each layer, and cuts the history off before the first unreadable one.

@@ -1,0 +1,99 @@
+package view
+
+import (
+	"context"
+	"errors"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+// lateEpochs is how many of the newest epochs may have been stored after a volume was bound to a point.
+const lateEpochs = 4
+
+// Origin returns the view of the restore point that another volume was created from. v is where the
+// point's volume is. Error kind: NotFound.
+//
+// A lost cluster has no committed head to protect the point. If a pack or manifest that was still in
+// flight lands later and cuts the point off, Origin finds it in the history as it was before (K37).
+func (p *Packs) Origin(ctx context.Context, v Volume, o pack.Origin) (*View, error) {
+	return p.origin(ctx, v, o, 0)
+}
+
+func (p *Packs) origin(ctx context.Context, v Volume, o pack.Origin, depth int) (*View, error) {
+	resolve := func(v Volume) (*History, pack.Moment, error) {
+		h, err := p.history(ctx, v, depth, false)
+		if err != nil {
+			return nil, pack.Moment{}, err
+		}
+		m, err := h.Resolve(o.Moment, o.Time, o.LSN)
+		return h, m, err
+	}
+	h, m, err := resolve(v)
+	if errors.Is(err, block.NotFound) && !o.Time.IsZero() { // a number alone does not identify a point
+		earlier, failed := v.earlier(ctx)
+		if failed != nil {
+			return nil, failed
+		}
+		for _, was := range earlier {
+			if h, m, failed = resolve(was); !Unreadable(failed) {
+				err = failed
+				break
+			}
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h.view(h.layerOf(m.Number), m)
+}
+
+// earlier returns v without its newest manifest, and then without more and more of its newest epochs.
+func (v Volume) earlier(ctx context.Context) ([]Volume, error) {
+	var all []Volume
+	root := pack.Root(v.Cluster, v.ID)
+	logs, manifests := root+string(pack.Log)+"/", root+string(pack.Manifests)+"/"
+	hide := func(after map[string]objstore.Key) {
+		was := v
+		was.Store = &skipping{v.Store, after}
+		all = append(all, was)
+	}
+	newest, err := v.firstPack(ctx, manifests, "")
+	if err != nil {
+		return nil, err
+	}
+	if newest != (pack.Name{}) {
+		hide(map[string]objstore.Key{manifests: newest.Key(v.Cluster, v.ID, pack.Manifests)})
+	}
+	var after objstore.Key
+	for range lateEpochs {
+		if newest, err = v.firstPack(ctx, logs, after); err != nil || newest == (pack.Name{}) {
+			return all, err
+		}
+		end := pack.Name{Epoch: newest.Epoch} // number 0 sorts after every pack of the epoch
+		after = end.Key(v.Cluster, v.ID, pack.Log)
+		hide(map[string]objstore.Key{logs: after, manifests: end.Key(v.Cluster, v.ID, pack.Manifests)})
+	}
+	return all, nil
+}
+
+// firstPack returns the first name in a directory after a key, or the zero Name.
+func (v Volume) firstPack(ctx context.Context, dir string, after objstore.Key) (pack.Name, error) {
+	for o, err := range objstore.All(ctx, v.Store, dir, after) {
+		if n, ok := pack.ParseKey(o.Key); ok || err != nil {
+			return n, err
+		}
+	}
+	return pack.Name{}, nil
+}
+
+// skipping is a store whose listings of some directories begin after a key.
+type skipping struct {
+	objstore.Store
+	after map[string]objstore.Key
+}
+
+func (s *skipping) List(ctx context.Context, prefix string, after objstore.Key) ([]objstore.Object, bool, error) {
+	return s.Store.List(ctx, prefix, max(after, s.after[prefix]))
+}
