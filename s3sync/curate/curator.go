@@ -3,297 +3,255 @@ package curate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/expiry"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
-	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/keep"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// Config is what a curator needs.
+// Config configures a Curator.
 type Config struct {
 	Volume view.Volume
 	Epoch  block.VolumeEpoch
+	// Writer must differ from that of every other Curator of the epoch.
 	Writer pack.Writer
+	// Next decides what to compact because of its size.
+	Next func(runs []pack.Merged, log []block.ByteCount) keep.Plan
+	// Every is the longest time between two examinations for expired data.
+	Every time.Duration
+	// Bulk is the gateway's budget for bulk reads. If it is nil, the Curator has its own.
+	Bulk *bulk.Reader
+	// Damaged, if set, is called for each damaged object that a compaction meets.
+	Damaged func(view.Fault)
+
+	// Authority is the volume's backup record. If it is nil, the fields below take its place.
+	Authority expiry.Authority
+
 	Policy func() keep.Policy
 	Clock  clock.Clock
-	// Next decides what to merge.
-	Next func(runs []pack.Merged, log []block.ByteCount) keep.Plan
-	// Stays is how long an object stays that nothing names any more: whoever has begun to
-	// restore from it shall come to an end (K12).
+	// Stays is how long a replaced object stays, so that restores which read it can finish (K12).
 	Stays time.Duration
-	// Every is how often runs are looked through for moments that are too old.
-	Every time.Duration
-	// Named gives the moments that have to stay, and sees to it that none from before a time
-	// joins them later (K10).
+	// Named returns the pinned restore points, and prevents new pins on points before a time (K10).
 	Named func(ctx context.Context, before time.Time) ([]pack.MomentNumber, error)
-	// Looked is called when all runs have been looked through: with the oldest moment that is left, and whether none needs
-	// what the volume was made from.
+	// Looked is called after all runs were examined. oldest has the number, time and epoch of the oldest
+	// restore point. whole is set if no point needs the volume's origin.
 	Looked func(ctx context.Context, oldest pack.Moment, whole bool) error
-	// Confirm has the metadata service confirm that the volume is this gateway's.
+	// Confirm asks the metadata service whether the epoch is still the volume's.
 	Confirm func() error
 }
 
-// Curator looks after the backup of one volume.
+// Curator compacts the backup of one volume. It is not safe for concurrent use.
 type Curator struct {
-	cfg     Config
-	reader  *pack.Reader
-	build   *pack.Builder
-	packs   pack.Number // of its merges
-	expired time.Time   // when it was last looked for moments that are too old
+	cfg       Config
+	authority expiry.Authority
+	reader    *pack.Reader
+	scope     *bulk.Scope
+	build     *pack.Builder // nil while idle
+	// The last numbers used. A request that failed may still land, so no name is used twice.
+	packs, manifests pack.Number
+	examined         time.Time // the date of the last complete examination
+	result           expiry.Result
 }
 
-// New makes one.
+// New returns a Curator. It makes no request yet.
 func New(cfg Config) *Curator {
-	return &Curator{cfg: cfg, reader: pack.NewReader(), build: pack.NewBuilder()}
+	c := &Curator{cfg: cfg, authority: cfg.Authority, reader: pack.NewReader(), scope: cfg.Bulk.Scope()}
+	if c.authority == nil {
+		c.authority = unrecorded{&c.cfg}
+	}
+	return c
 }
 
-// Step does what is most needed: a merge, or deletions. It reports whether there may be more.
-// Error kinds: those of the store; Fenced and the like: the volume is another gateway's.
+// Result describes the backup after the last successful Step. It is for use within this module.
+func (c *Curator) Result() expiry.Result { return c.result }
+
+// step is the state of one Step.
+type step struct {
+	*Curator
+	terms expiry.Terms
+	state view.State
+	// log is the part of state.Log that no takeover can cut off. Its last pack is never compacted,
+	// because the next session continues from it.
+	log []view.Listed
+	// m becomes the next manifest if changed is set.
+	m       *pack.Manifest
+	changed bool
+	// expiring is set during a rewrite whose only purpose is to drop restore points.
+	expiring bool
+	// pins and stored are nil until they are needed. stored are the snapshots in the store.
+	pins   map[pack.MomentNumber]bool
+	stored []pack.MomentNumber
+}
+
+// Step deletes what is due, and does the most urgent compaction. It reports whether there may be more
+// to do. Error kinds: those of the store and the cluster; Fenced: another compactor has taken over;
+// Corrupt or NotFound: a table or a whole object is unreadable, and the history needs a reset.
 func (c *Curator) Step(ctx context.Context) (more bool, err error) {
-	s, err := c.cfg.Volume.Find(ctx, c.reader)
-	if err != nil {
+	defer func() {
+		if c.scope.Release(); !more {
+			c.build = nil
+		}
+	}()
+	s := &step{Curator: c}
+	c.result = expiry.Result{}
+	if s.terms, err = c.authority.Terms(ctx); err != nil {
 		return false, err
 	}
-	m := s.Manifest
-	if m == nil {
-		m = &pack.Manifest{Cluster: c.cfg.Volume.Cluster, Volume: c.cfg.Volume.ID}
+	if s.state, err = c.cfg.Volume.Find(ctx, c.reader); err != nil {
+		return false, err
 	}
-	if m.Name.Epoch > c.cfg.Epoch {
-		return false, block.Errorf(block.Fenced, "a newer gateway looks after the backup of volume %v", c.cfg.Volume.ID)
+	s.m = c.clone(s.state.Manifest)
+	if s.m.Name.Epoch > c.cfg.Epoch {
+		return false, c.fenced()
+	}
+	if s.state.Fallback.Err != nil {
+		err := s.replaceManifest(ctx)
+		return err == nil, err
+	}
+	// Deletions come first, since a full store has no room for a compaction. Neither waits for the other
+	// to succeed: a bucket may refuse deletions.
+	undeleted := s.delete(ctx)
+	more, err = s.compact(ctx)
+	if s.changed {
+		err = cmp.Or(err, c.publish(ctx, s.m))
+	}
+	if err != nil || more {
+		return err == nil, err
+	}
+	if undeleted != nil {
+		return false, undeleted
+	}
+	return false, s.finish(ctx)
+}
+
+func (c *Curator) fenced() error {
+	return block.Errorf(block.Fenced, "a newer gateway has taken over the backup of volume %v", c.cfg.Volume.ID)
+}
+
+// clone returns a manifest that can be changed without affecting m, which may be nil.
+func (c *Curator) clone(m *pack.Manifest) *pack.Manifest {
+	if m == nil {
+		return &pack.Manifest{Cluster: c.cfg.Volume.Cluster, Volume: c.cfg.Volume.ID}
 	}
 	next := *m
 	next.Runs, next.Condemned = slices.Clone(m.Runs), slices.Clone(m.Condemned)
-	merged, err := c.merge(ctx, &next, s.Log)
-	if err != nil {
-		return false, err
-	}
-	condemned := len(next.Condemned) > len(m.Condemned)
-	deleted, err := c.delete(ctx, &next)
-	if err != nil || !merged && !condemned && !deleted {
-		return false, err
-	}
-	return merged, c.publish(ctx, &next)
+	return &next
 }
 
-// merge makes one run out of what keep.Next names, if there is anything to merge.
-func (c *Curator) merge(ctx context.Context, m *pack.Manifest, log []view.Listed) (bool, error) {
-	sizes := make([]block.ByteCount, len(log))
-	for i := range log {
-		sizes[i] = log[i].Size
+// findHead sets s.log, and reports whether the history contains the committed head (K32).
+func (s *step) findHead() bool {
+	head, base := s.terms.Head, s.m.Log
+	if s.log = s.state.Log; !s.terms.Recorded {
+		return true
 	}
-	plan := c.cfg.Next(m.Runs, sizes)
-	if plan.Log > 0 {
-		return true, c.mergeLog(ctx, m, log[:plan.Log])
+	i := slices.IndexFunc(s.log, func(l view.Listed) bool { return l.Name == head })
+	s.log = s.log[:i+1]
+	if head == (pack.Name{}) {
+		return len(s.m.Runs) == 0
+	}
+	// An older gateway may have compacted the head.
+	return i >= 0 || head.Epoch < base.Epoch || head.Epoch == base.Epoch && head.Writer == base.Writer && head.Number <= base.Number
+}
+
+// compact does one compaction if any is due. It changes s.m only if it succeeds.
+func (s *step) compact(ctx context.Context) (compacted bool, err error) {
+	if !s.findHead() {
+		return false, nil // the check reports it
+	}
+	sizes := make([]block.ByteCount, len(s.state.Log))
+	for i, l := range s.state.Log {
+		sizes[i] = l.Size
+		s.result.Packs, s.result.Bytes = s.result.Packs+1, s.result.Bytes+l.Size
+	}
+	plan := s.cfg.Next(s.m.Runs, sizes)
+	if n := min(plan.Log, len(s.log)-1); n > 0 {
+		return true, s.compactLog(ctx, n)
 	}
 	if plan.Runs > 0 {
-		return true, c.mergeRuns(ctx, m, plan.First, plan.Runs)
+		return true, s.compactRuns(ctx, expiry.Rewrite{First: plan.First, Runs: plan.Runs}, plan.Runs > 1)
 	}
-	if c.cfg.Clock.Now().Sub(c.expired) < c.cfg.Every {
+	if since := s.terms.Date.Sub(s.examined); since >= 0 && since < min(s.cfg.Every, s.terms.Interval()) {
 		return false, nil
 	}
-	c.expired = c.cfg.Clock.Now()
-	if err := c.orphans(ctx, m, log); err != nil {
-		return false, err
-	}
-	return c.expire(ctx, m)
+	return s.examine(ctx)
 }
 
-// orphans condemns what nothing names though it is there: packs of merges that never came to an
-// end, and what deposed gateways have stored too late. Whatever is of this epoch may be on its way.
-func (c *Curator) orphans(ctx context.Context, m *pack.Manifest, log []view.Listed) error {
-	named := map[objstore.Key]bool{}
-	for _, x := range m.Condemned {
-		named[x.Key] = true
+// finish completes the result of a step that found nothing more to do.
+func (s *step) finish(ctx context.Context) error {
+	r := &s.result
+	if !r.Examined {
+		return nil
 	}
-	for _, r := range m.Runs {
-		for _, f := range r.Files {
-			named[f.Name.Key(m.Cluster, m.Volume, pack.Runs)] = true
-		}
-	}
-	for _, l := range log {
-		named[l.Name.Key(m.Cluster, m.Volume, pack.Log)] = true
-	}
-	named[m.Name.Key(m.Cluster, m.Volume, pack.Manifests)] = true
-	for _, folder := range []pack.Folder{pack.Log, pack.Runs, pack.Manifests} {
-		all, err := c.cfg.Volume.List(ctx, folder)
-		if err != nil {
+	r.Next = expiry.Earliest(r.Next, s.nextDeletion())
+	if s.cfg.Authority == nil && r.Oldest.Number != 0 {
+		if err := s.cfg.Looked(ctx, r.Oldest, r.OriginFree); err != nil {
 			return err
 		}
-		for _, l := range all {
-			if k := l.Name.Key(m.Cluster, m.Volume, folder); l.Name.Epoch < c.cfg.Epoch && !named[k] {
-				c.condemn(m, k, l.Size)
-			}
-		}
 	}
+	s.examined = s.terms.Date
 	return nil
 }
 
-func (c *Curator) mergeLog(ctx context.Context, m *pack.Manifest, log []view.Listed) error {
-	var all layers
-	positions := map[block.PGIndex]pack.Position{}
-	for _, x := range m.Positions {
-		positions[x.Group] = x
+// report passes faults to the caller and the cluster.
+func (c *Curator) report(ctx context.Context, faults ...view.Fault) error {
+	if len(faults) == 0 {
+		return nil
 	}
-	for _, l := range log {
-		p, err := c.cfg.Volume.Open(ctx, c.reader, pack.Log, l)
-		if err != nil {
-			return err
+	for _, f := range faults {
+		if c.cfg.Damaged != nil {
+			c.cfg.Damaged(f)
 		}
-		all = append(all, []*pack.Pack{p})
-		for _, x := range p.Positions {
-			positions[x.Group] = x
-		}
-		m.GroupSize, m.VolumeName = p.GroupSize, p.VolumeName
-		c.condemn(m, l.Name.Key(m.Cluster, m.Volume, pack.Log), l.Size)
 	}
-	run, err := c.rewrite(ctx, all, len(m.Runs) == 0)
-	if err != nil {
-		return err
-	}
-	run.Level = 1
-	m.Runs = append(m.Runs, run)
-	m.Log, m.Positions = log[len(log)-1].Name, sorted(positions)
-	return nil
+	return c.authority.Damaged(ctx, faults)
 }
 
-func (c *Curator) mergeRuns(ctx context.Context, m *pack.Manifest, first, n int) error {
-	var all layers
-	level := m.Runs[first].Level
-	for _, r := range m.Runs[first : first+n] {
-		packs, err := c.openRun(ctx, m, r)
-		if err != nil {
-			return err
-		}
-		all = append(all, packs)
+// faultError is an error that shows an object to be unreadable beyond its data.
+type faultError struct{ view.Fault }
+
+func (e *faultError) Error() string { return e.Err.Error() }
+func (e *faultError) Unwrap() error { return e.Err }
+
+// blame attributes an error to an object, if it is damaged or missing.
+func blame(o bulk.Object, err error) error {
+	if view.Unreadable(err) {
+		return &faultError{view.Fault{Key: o.Key(), Err: err}}
 	}
-	run, err := c.rewrite(ctx, all, first == 0)
-	if err != nil {
-		return err
-	}
-	run.Level = level
-	if n > 1 {
-		run.Level++
-	}
-	m.Runs = slices.Replace(m.Runs, first, first+n, run)
-	return nil
+	return err
 }
 
-// openRun opens the packs of a run, which a merge is to replace.
-func (c *Curator) openRun(ctx context.Context, m *pack.Manifest, r pack.Merged) ([]*pack.Pack, error) {
-	var packs []*pack.Pack
-	for _, f := range r.Files {
-		p, err := c.cfg.Volume.Open(ctx, c.reader, pack.Runs, view.Listed{Name: f.Name, Size: f.Size})
-		if err != nil {
-			return nil, err
-		}
-		packs = append(packs, p)
-		c.condemn(m, f.Name.Key(m.Cluster, m.Volume, pack.Runs), f.Size)
+// reportError reports the object that err blames, if any, and returns err.
+func (c *Curator) reportError(ctx context.Context, err error) error {
+	var f *faultError
+	if errors.As(err, &f) {
+		return errors.Join(err, c.report(ctx, f.Fault))
 	}
-	return packs, nil
+	return err
 }
 
-// expire rewrites a run of which the policy keeps no more than half the moments.
-func (c *Curator) expire(ctx context.Context, m *pack.Manifest) (bool, error) {
-	var oldest pack.Moment
-	whole := true
-	for i, r := range m.Runs {
-		f := r.Files[0]
-		p, err := c.cfg.Volume.Open(ctx, c.reader, pack.Runs, view.Listed{Name: f.Name, Size: f.Size})
-		if err != nil {
-			return false, err
-		}
-		kept, err := c.keep(ctx, p.Moments)
-		if err != nil {
-			return false, err
-		}
-		if n := len(p.Moments); n > 1 && 2*len(kept) <= n {
-			return true, c.mergeRuns(ctx, m, i, 1)
-		}
-		whole = whole && !slices.ContainsFunc(p.Moments, func(m pack.Moment) bool { return m.Origin != nil })
-		if len(p.Moments) > 0 && oldest.Number == 0 {
-			oldest = p.Moments[0]
-		}
-	}
-	if oldest.Number == 0 {
-		return false, nil
-	}
-	return false, c.cfg.Looked(ctx, oldest, whole) // all that is not merged yet is newer
+// unrecorded is the authority of a cluster that keeps no backup records. It goes by the gateway's clock.
+type unrecorded struct{ cfg *Config }
+
+func (u unrecorded) Terms(context.Context) (expiry.Terms, error) {
+	return expiry.Terms{Date: u.cfg.Clock.Now().Round(0), Policy: u.cfg.Policy(), Day: u.cfg.Stays}, nil
 }
 
-// keep gives those of the moments, rising, that stay. From then on no other one gets a name.
-func (c *Curator) keep(ctx context.Context, moments []pack.Moment) ([]pack.Moment, error) {
-	policy, now := c.cfg.Policy(), c.cfg.Clock.Now()
-	named, err := c.cfg.Named(ctx, now.Add(-policy.All))
-	if err != nil {
-		return nil, err
+func (u unrecorded) Floor(ctx context.Context, upTo pack.Moment) ([]pack.MomentNumber, error) {
+	if upTo.Number == 0 {
+		return u.cfg.Named(ctx, time.Unix(0, 0))
 	}
-	stored, err := c.cfg.Volume.Names(ctx) // the metadata service may have lost names, with its folders
-	if err != nil {
-		return nil, err
-	}
-	for _, n := range stored {
-		named = append(named, n.Moment)
-	}
-	kept := policy.Keep(moments, now)
-	for _, m := range moments {
-		if slices.Contains(named, m.Number) && !slices.ContainsFunc(kept, func(x pack.Moment) bool { return x.Number == m.Number }) {
-			kept = append(kept, m)
-		}
-	}
-	slices.SortFunc(kept, func(a, b pack.Moment) int { return cmp.Compare(a.Number, b.Number) })
-	return kept, nil
+	return u.cfg.Named(ctx, upTo.Time.Add(1))
 }
 
-func (c *Curator) condemn(m *pack.Manifest, k objstore.Key, size block.ByteCount) {
-	m.Condemned = append(m.Condemned, pack.Condemned{Key: k, Since: c.cfg.Clock.Now(), Size: size})
+func (u unrecorded) Confirm(context.Context) (time.Time, error) {
+	err := u.cfg.Confirm()
+	return u.cfg.Clock.Now().Round(0), err
 }
 
-// delete removes what was condemned long enough ago. The manifest that names it was the newest
-// one all the while, or the ones since have named it, too.
-func (c *Curator) delete(ctx context.Context, m *pack.Manifest) (bool, error) {
-	due := func(x pack.Condemned) bool {
-		return c.cfg.Clock.Now().Sub(x.Since) >= c.cfg.Stays || mutant.On(mutant.DeletedEarly)
-	}
-	if !slices.ContainsFunc(m.Condemned, due) {
-		return false, nil
-	}
-	if err := c.cfg.Confirm(); err != nil && !mutant.On(mutant.DeletedUnasked) {
-		return false, err
-	}
-	for _, x := range m.Condemned {
-		if due(x) {
-			if err := c.cfg.Volume.Store.Delete(ctx, x.Key); err != nil {
-				return false, err
-			}
-		}
-	}
-	m.Condemned = slices.DeleteFunc(m.Condemned, due)
-	return true, nil
-}
-
-// publish stores a manifest. All that it names is stored (K11), and all gateways' packs that it
-// replaces were there while the volume was this gateway's: so the next one knows them.
-func (c *Curator) publish(ctx context.Context, m *pack.Manifest) error {
-	number := pack.Number(1)
-	if m.Name != (pack.Name{}) {
-		c.condemn(m, m.Name.Key(m.Cluster, m.Volume, pack.Manifests), 0)
-		if m.Name.Epoch == c.cfg.Epoch {
-			number = m.Name.Number + 1
-		}
-	}
-	m.Name = pack.Name{Epoch: c.cfg.Epoch, Number: number, Writer: c.cfg.Writer}
-	b, err := m.Encode()
-	if err != nil {
-		return err
-	}
-	if err := c.cfg.Confirm(); err != nil {
-		return err
-	}
-	return objstore.Ensure(ctx, c.cfg.Volume.Store, m.Name.Key(m.Cluster, m.Volume, pack.Manifests), b)
-}
+func (unrecorded) Damaged(context.Context, []view.Fault) error { return nil }

@@ -1,8 +1,9 @@
-// Package curate keeps a volume's backup small and quick to read: it merges packs, lets go of
-// moments that are too old, and deletes what nothing names any more. Package keep decides.
+// Package curate keeps a volume's backup small and quick to read. It compacts packs, drops expired
+// restore points, and deletes the objects that were replaced. Packages keep and expiry decide what.
 //
-// The gateway that has the volume does it, so its epoch is the fence: before anything is published
-// or deleted the metadata service confirms that the volume is still this gateway's.
+// A compactor holds an epoch, which is its fence: the cluster confirms it before every manifest and
+// every batch of deletions.
 //
-// It runs in its caller's goroutine, one merge at a time, and holds some 200 MiB while it does.
+// A Curator does one compaction at a time, within its caller's call. Beside the gateway's budget for
+// bulk reads, that takes about 200 MiB.
 package curate

@@ -3,133 +3,113 @@ package curate
 import (
 	"cmp"
 	"context"
-	"maps"
+	"errors"
 	"slices"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/keep"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// runPackBytes is how much data makes a pack of a run.
-const runPackBytes = 64 * block.MiB
+const (
+	// runPackBytes is how much data fills a pack of a run.
+	runPackBytes = 64 * block.MiB
+	// sharedPoints is the most restore points that share a pack with data. More get a pack of their
+	// own, so that reading data never fetches them (K40).
+	sharedPoints = 4096
+)
 
-// layers are what is merged, the oldest first. The packs of one layer are in the order in which
-// they are read.
-type layers [][]*pack.Pack
-
-// rewrite makes one run of many layers. bottom: nothing lies below them.
-func (c *Curator) rewrite(ctx context.Context, from layers, bottom bool) (pack.Merged, error) {
-	var moments []pack.Moment
-	var run pack.Merged
-	groups := map[block.PGIndex]bool{}
-	run.First = from[0][0].FirstMoment()
-	for _, packs := range from {
-		for _, m := range packs[0].Moments {
-			run.Last = max(run.Last, m.Number)
-			if m.Lacks == "" {
-				moments = append(moments, m)
-			}
-		}
-		for _, p := range packs {
-			run.First = min(run.First, p.FirstMoment())
-			for i := range p.Parts {
-				groups[p.Parts[i].Group] = true
-			}
-		}
-	}
-	kept, err := c.keep(ctx, moments)
+// rewrite writes one run with what the unexpired points of a merge need. It reports the damage that it
+// meets before it returns, so that a repair is owed before the run can be published.
+func (s *step) rewrite(ctx context.Context, m *merge) (pack.Merged, error) {
+	expired, err := s.expire(ctx, m)
 	if err != nil {
-		return run, err
+		return pack.Merged{}, err
 	}
-	w := &runWriter{c: c, ctx: ctx, run: run, moments: kept, info: *from[len(from)-1][0].Info}
-	sieve := keep.Sieve{Bottom: bottom}
-	for _, m := range kept {
-		sieve.Kept = append(sieve.Kept, m.Number)
-		sieve.Bottom = sieve.Bottom && m.Origin == nil // else its data lies below
-	}
-	w.begin()
-	for _, g := range slices.Sorted(maps.Keys(groups)) {
-		if err := w.group(g, from, &sieve); err != nil {
-			return run, err
+	sieve := m.sieve(expired)
+	kept := m.points[:0]
+	for i, p := range m.points {
+		if !expired[i] {
+			kept = append(kept, p)
 		}
 	}
-	err = w.end()
-	return w.run, err
+	if m.points = nil; s.build == nil {
+		s.build = pack.NewBuilder()
+	}
+	w := &runWriter{
+		c: s.Curator, info: m.newest.Info, moments: kept, damaged: map[*input][]view.Gap{},
+		run: pack.Merged{First: m.first, Last: m.last, Points: summarize(kept), Written: s.terms.Date, Measured: s.terms.Date},
+	}
+	if len(kept) > sharedPoints {
+		err = w.end(ctx)
+	}
+	if err == nil {
+		err = m.eachGroup(ctx, func(t *tables) error { return w.group(ctx, t, sieve) })
+	}
+	if err == nil {
+		err = w.end(ctx)
+	}
+	if err != nil {
+		return pack.Merged{}, s.reportError(ctx, err)
+	}
+	var faults []view.Fault
+	for _, in := range m.inputs {
+		if blocks := w.damaged[in]; len(blocks) > 0 {
+			slices.SortFunc(blocks, func(a, b view.Gap) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Block, b.Block)) })
+			faults = append(faults, view.Fault{Key: in.object.Key(), Err: blocks[0].Err, First: pack.Moment{Number: in.pack.FirstMoment()}, Blocks: blocks})
+		}
+	}
+	return w.run, s.report(ctx, faults...)
 }
 
 // runWriter writes the packs of a run.
 type runWriter struct {
 	c       *Curator
-	ctx     context.Context //nolint:containedctx // it lasts as long as the merge
-	info    pack.Info
+	info    *pack.Info // of the newest input
 	run     pack.Merged
-	moments []pack.Moment // that stay; the first pack has them
-	groups  []block.PGIndex
+	moments []pack.Moment   // go into the first pack
+	groups  []block.PGIndex // in the pack that is being built
+	damaged map[*input][]view.Gap
 }
 
-// tables are what the packs have of one group, and where it comes from.
-type tables struct {
-	all  []*pack.Table
-	from []*pack.Pack
-}
-
-func (w *runWriter) begin() {
-	w.c.build.Begin(w.run.First)
-	w.groups = nil
-}
-
-// end stores the pack, if it has anything, or is the only one.
-func (w *runWriter) end() error {
-	if len(w.groups) == 0 && len(w.run.Files) > 0 {
-		return nil
+// end stores the pack that is being built, if it has any data or is the first.
+func (w *runWriter) end(ctx context.Context) error {
+	if len(w.groups) == 0 {
+		if len(w.run.Files) > 0 {
+			return nil
+		}
+		w.c.build.Begin(w.run.First)
 	}
 	w.c.packs++
 	i := pack.Info{
 		Cluster: w.info.Cluster, Volume: w.info.Volume, VolumeName: w.info.VolumeName, GroupSize: w.info.GroupSize,
 		Name: pack.Name{Epoch: w.c.cfg.Epoch, Number: w.c.packs, Writer: w.c.cfg.Writer}, Moments: w.moments, Keys: w.info.Keys,
 	}
-	w.moments = nil
 	object, err := w.c.build.End(i)
 	if err != nil {
 		return err
 	}
-	f := pack.File{Name: i.Name, Size: block.ByteCount(len(object))}
+	f := pack.File{Name: i.Name, Size: block.ByteCount(len(object)), FirstGroup: 1} // no group
 	if len(w.groups) > 0 {
 		f.FirstGroup, f.LastGroup = w.groups[0], w.groups[len(w.groups)-1]
 	}
-	if err := objstore.Ensure(w.ctx, w.c.cfg.Volume.Store, i.Name.Key(i.Cluster, i.Volume, pack.Runs), object); err != nil {
-		return err
-	}
-	w.run.Files = append(w.run.Files, f)
-	w.begin()
-	return nil
+	w.run.Files, w.moments, w.groups = append(w.run.Files, f), nil, nil
+	return objstore.Ensure(ctx, w.c.cfg.Volume.Store, i.Name.Key(i.Cluster, i.Volume, pack.Runs), object)
 }
 
-// group writes what stays of a group. It is cut into packs between windows, for a reader takes
-// the first version of a block that it meets.
-func (w *runWriter) group(g block.PGIndex, from layers, sieve *keep.Sieve) error {
-	var t tables
-	for _, packs := range from {
-		for _, p := range packs {
-			i, found := slices.BinarySearchFunc(p.Parts, g, func(x pack.Part, g block.PGIndex) int { return cmp.Compare(x.Group, g) })
-			if !found {
-				continue
-			}
-			table, err := p.Table(&p.Parts[i])
-			if err != nil {
-				return err
-			}
-			t.all, t.from = append(t.all, table), append(t.from, p)
-		}
-	}
+// group writes what is kept of a group. It starts new packs only between the sieve's windows, because
+// a reader takes the first version of a block that it finds.
+func (w *runWriter) group(ctx context.Context, t *tables, sieve *keep.Sieve) error {
 	var waiting []keep.Piece
 	bytes := block.ByteCount(0)
-	err := sieve.Sift(t.all, func(pieces []keep.Piece) error {
+	err := t.sift(sieve, func(pieces []keep.Piece) error {
 		n := t.bytes(pieces)
 		if bytes+n > runPackBytes && len(waiting) > 0 {
-			if err := w.flush(g, &t, waiting); err != nil {
+			if err := w.flush(ctx, t, waiting); err != nil {
 				return err
 			}
 			waiting, bytes = nil, 0
@@ -138,40 +118,38 @@ func (w *runWriter) group(g block.PGIndex, from layers, sieve *keep.Sieve) error
 			waiting, bytes = append(waiting, pieces...), bytes+n
 			return nil
 		}
-		return w.large(g, &t, pieces)
+		return w.large(ctx, t, pieces)
 	})
 	if err != nil || len(waiting) == 0 {
 		return err
 	}
-	if err := w.add(g, &t, waiting); err != nil {
+	if err := w.add(ctx, t, waiting); err != nil {
 		return err
 	}
 	if w.c.build.Size() >= runPackBytes {
-		return w.end()
+		return w.end(ctx)
 	}
 	return nil
 }
 
-// flush writes pieces, and ends their pack: another one will have more of the group.
-func (w *runWriter) flush(g block.PGIndex, t *tables, pieces []keep.Piece) error {
-	if err := w.add(g, t, pieces); err != nil {
+// flush writes pieces and ends their pack. The next pack may have more of the group.
+func (w *runWriter) flush(ctx context.Context, t *tables, pieces []keep.Piece) error {
+	if err := w.add(ctx, t, pieces); err != nil {
 		return err
 	}
-	return w.end()
+	return w.end(ctx)
 }
 
-// large writes a window with so many versions that one pack cannot have it: the newest first.
-func (w *runWriter) large(g block.PGIndex, t *tables, pieces []keep.Piece) error {
-	slices.SortStableFunc(pieces, func(a, b keep.Piece) int {
-		return cmp.Compare(t.all[b.Source].Runs[b.Run].Moment, t.all[a.Source].Runs[a.Run].Moment)
-	})
+// large writes a window that has too many versions for one pack, newest first.
+func (w *runWriter) large(ctx context.Context, t *tables, pieces []keep.Piece) error {
+	slices.SortStableFunc(pieces, func(a, b keep.Piece) int { return cmp.Compare(t.run(b).Moment, t.run(a).Moment) })
 	for len(pieces) > 0 {
 		n, bytes := 0, block.ByteCount(0)
 		for n < len(pieces) && (n == 0 || bytes < runPackBytes) {
 			bytes += t.bytes(pieces[n : n+1])
 			n++
 		}
-		if err := w.flush(g, t, pieces[:n]); err != nil {
+		if err := w.flush(ctx, t, pieces[:n]); err != nil {
 			return err
 		}
 		pieces = pieces[n:]
@@ -179,48 +157,69 @@ func (w *runWriter) large(g block.PGIndex, t *tables, pieces []keep.Piece) error
 	return nil
 }
 
-func (t *tables) bytes(pieces []keep.Piece) (n block.ByteCount) {
-	for _, p := range pieces {
-		if t.all[p.Source].Runs[p.Run].Kind == pack.Data {
-			n += block.ByteCount(p.Count) * block.Size
-		}
-	}
-	return n
-}
-
-// add reads the data of pieces and puts them into the present pack.
-func (w *runWriter) add(g block.PGIndex, t *tables, pieces []keep.Piece) error {
+// add reads the data of pieces, and adds them to the pack that is being built.
+func (w *runWriter) add(ctx context.Context, t *tables, pieces []keep.Piece) error {
+	type sourceRun struct{ source, run int }
 	versions := make([]pack.Version, len(pieces))
-	wants := map[int][]pack.Want{}
-	at := map[keep.Piece]int{}
+	wants := make([][]pack.Want, len(t.from))
+	ofRun := map[sourceRun][]int{}
+	data := make([]byte, t.bytes(pieces))
 	for i, p := range pieces {
-		r := &t.all[p.Source].Runs[p.Run]
-		versions[i].Run = pack.Run{Block: r.Block + block.Index(p.Skip), Count: p.Count, Moment: r.Moment, Kind: r.Kind}
-		if r.Kind == pack.Data {
-			versions[i].Sums = r.Sums[p.Skip:][:p.Count]
-			if len(r.Seals) > 0 {
-				versions[i].Seals = r.Seals[p.Skip:][:p.Count]
-			}
-			wants[p.Source] = append(wants[p.Source], pack.Want{Run: p.Run, Skip: p.Skip, Count: p.Count})
-			at[p] = i
+		r, v := t.run(p), &versions[i]
+		v.Run = pack.Run{Block: r.Block + block.Index(p.Skip), Count: p.Count, Moment: r.Moment, Kind: r.Kind}
+		if r.Kind != pack.Data {
+			continue
 		}
+		v.Sums, v.Data, data = r.Sums[p.Skip:][:p.Count], data[:int(p.Count)*block.Size], data[int(p.Count)*block.Size:]
+		if len(r.Seals) > 0 {
+			v.Seals = r.Seals[p.Skip:][:p.Count]
+		}
+		wants[p.Source] = append(wants[p.Source], pack.Want{Run: p.Run, Skip: p.Skip, Count: p.Count})
+		ofRun[sourceRun{p.Source, p.Run}] = append(ofRun[sourceRun{p.Source, p.Run}], i)
 	}
-	for source, all := range wants {
-		err := t.from[source].Data(t.all[source], all, func(x pack.Want, data []byte) error {
-			versions[at[keep.Piece{Source: source, Run: x.Run, Skip: x.Skip, Count: x.Count}]].Data = slices.Clone(data)
-			return w.ctx.Err()
+	var jobs []bulk.Job
+	for source, in := range t.from {
+		if len(wants[source]) == 0 {
+			continue
+		}
+		// target returns the part of a version that x names.
+		target := func(x pack.Want) pack.Version {
+			of := ofRun[sourceRun{source, x.Run}]
+			i := of[slices.IndexFunc(of, func(i int) bool { return pieces[i].Skip <= x.Skip && x.Skip < pieces[i].Skip+pieces[i].Count })]
+			v, skip := versions[i], x.Skip-pieces[i].Skip
+			v.Block, v.Count, v.Sums, v.Data = v.Block+block.Index(skip), x.Count, v.Sums[skip:], v.Data[int(skip)*block.Size:]
+			return v
+		}
+		jobs = append(jobs, bulk.Job{
+			Object: in.object, Pack: in.pack, Table: t.all[source], Wants: wants[source],
+			Visit:   func(x pack.Want, data []byte) error { copy(target(x).Data, data); return nil },
+			Damaged: func(x pack.Want, why error) error { return w.fill(in, t.group, target(x), why) },
 		})
-		if err != nil {
-			return block.Wrap(block.KindOf(err), err, "group %v in pack %v", g, t.from[source].Name)
-		}
 	}
-	if err := w.c.build.Add(g, 0, 0, versions); err != nil {
-		return err
+	if err := bulk.Read(ctx, jobs); err != nil {
+		return block.Wrap(block.KindOf(err), err, "group %v", t.group)
 	}
-	w.groups = append(w.groups, g)
-	return nil
+	if len(w.groups) == 0 {
+		w.c.build.Begin(w.run.First)
+	}
+	w.groups = append(w.groups, t.group)
+	return w.c.build.Add(t.group, 0, 0, versions)
 }
 
-func sorted(positions map[block.PGIndex]pack.Position) []pack.Position {
-	return slices.SortedFunc(maps.Values(positions), func(a, b pack.Position) int { return cmp.Compare(a.Group, b.Group) })
+// fill replaces damaged blocks by filler under their original checksums (K39). Dropping them would
+// expose older data. A missing object may yet reappear, so that fails the compaction instead.
+func (w *runWriter) fill(in *input, g block.PGIndex, v pack.Version, why error) error {
+	if errors.Is(why, block.NotFound) {
+		return blame(in.object, why)
+	}
+	for i := range int(v.Count) {
+		filler := pack.Filler(v.Sums[i])
+		if copy(v.Data[i*block.Size:], filler); mutant.On(mutant.FillerPasses) {
+			v.Sums[i] = block.Checksum(filler)
+		}
+	}
+	if !errors.Is(why, pack.ErrFiller) {
+		w.damaged[in] = append(w.damaged[in], view.Gap{Group: g, Block: v.Block, Count: v.Count, Err: why})
+	}
+	return nil
 }

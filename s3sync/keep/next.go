@@ -15,6 +15,10 @@ const (
 	runsEach = 16
 )
 
+// runPoints bounds the restore points of a run, because a lookup and a compaction each read all of
+// them. It allows for six days of seconds.
+const runPoints = 1 << 19
+
 // Enough reports whether so many packs of gateways, with so much data, are to be merged. most
 // bounds the data for stores that are small; 0: 1 GiB.
 func Enough(packs int, bytes, most block.ByteCount) bool {
@@ -35,17 +39,29 @@ func Next(runs []pack.Merged, log []block.ByteCount, most block.ByteCount) Plan 
 		sum += n
 	}
 	if Enough(len(log), sum, most) && len(log) > 1 {
-		return Plan{Log: len(log) - 1}
+		return Plan{Log: min(len(log)-1, logPacks)}
 	}
 	for end := len(runs); end > 0; {
 		first := end - 1
 		for first > 0 && runs[first-1].Level == runs[end-1].Level {
 			first--
 		}
-		if end-first >= runsEach {
-			return Plan{First: first, Runs: end - first}
+		for i := first; i+runsEach <= end; i++ {
+			if points(runs[i:i+runsEach]) <= runPoints {
+				return Plan{First: i, Runs: runsEach}
+			}
 		}
 		end = first
 	}
 	return Plan{}
+}
+
+// points counts the restore points of the runs that have a summary.
+func points(runs []pack.Merged) (n int) {
+	for _, r := range runs {
+		if r.Points != nil {
+			n += r.Points.Count
+		}
+	}
+	return n
 }

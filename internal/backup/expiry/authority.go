@@ -1,0 +1,65 @@
+package expiry
+
+import (
+	"context"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/keep"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// Authority is the cluster, as a compactor of one volume sees it. Each method fails if the compactor
+// must stop: because another has taken over, or because the store's ownership is in doubt.
+type Authority interface {
+	// Terms returns the conditions for one step.
+	Terms(ctx context.Context) (Terms, error)
+	// Floor commits that unpinned restore points up to upTo may be dropped, and returns the pinned
+	// ones. For a zero upTo it commits nothing. Error kind Behind means that no point may be dropped yet.
+	Floor(ctx context.Context, upTo pack.Moment) (pins []pack.MomentNumber, err error)
+	// Confirm returns the date if the compactor may write a manifest or delete objects now.
+	Confirm(ctx context.Context) (date time.Time, err error)
+	// Damaged records faults, for which the volume then owes a repair (K39).
+	Damaged(ctx context.Context, faults []view.Fault) error
+}
+
+// Terms are the conditions under which a compactor works.
+type Terms struct {
+	// Date is what ages are measured against.
+	Date   time.Time
+	Policy keep.Policy
+	// Day is how long an object stays after it is replaced (K12).
+	Day time.Duration
+	// Recorded is set if the cluster keeps a record of the backup. Head is then the last pack that no
+	// takeover can cut off.
+	Recorded bool
+	Head     pack.Name
+	// Hold is set while no restore point may be dropped.
+	Hold bool
+}
+
+// Interval returns how often a backup is examined, and the age at which log packs are compacted.
+// Together they take at most a day, and no longer than the longest retention.
+func (t *Terms) Interval() time.Duration {
+	return min(t.Day/2, max(t.Policy.Longest()/2, time.Minute))
+}
+
+// Grace returns how long expired data may stay in a run that is not worth rewriting.
+func (t *Terms) Grace() time.Duration { return max(t.Policy.Longest(), t.Day) }
+
+// Result is what a compactor knows after a step.
+type Result struct {
+	// Packs and Bytes are the log packs that are left.
+	Packs int
+	Bytes block.ByteCount
+	// Examined is set if the step examined all runs and had nothing more to do. Only then are the
+	// other fields set.
+	Examined bool
+	// Next is the date at which there is more to do if nothing changes, or zero.
+	Next time.Time
+	// Oldest is the oldest restore point, or zero. Only its number, time and epoch are set.
+	Oldest pack.Moment
+	// OriginFree is set if no restore point needs an origin.
+	OriginFree bool
+}

@@ -1,0 +1,171 @@
+package expiry
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+// Run describes what has expired in one run. Zero times mean never.
+type Run struct {
+	*pack.Merged
+	// Inner is the earliest expiry among the points before the last. Rewriting the run frees their data.
+	Inner time.Time
+	// Last is when the run's newest versions stop being needed for their own sake. Only a merge with
+	// what follows frees them.
+	Last time.Time
+	// Upcoming is the earliest expiry that has not passed, or a time before it.
+	Upcoming time.Time
+	// Fresh is the number of points that have expired since the run was measured.
+	Fresh int
+}
+
+// Young reports whether a run's summary shows that none of its points has expired.
+func (a *Ager) Young(r *pack.Merged) bool {
+	return r.Points.Count == 0 || !a.Passed(r.Points.FirstTime.Add(a.Terms.Policy.All))
+}
+
+// Examine describes a run that has a summary. points may be nil if the run is Young. next is as in Each.
+// final is set for the last run.
+func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, final bool) Run {
+	x := Run{Merged: r}
+	note := func(expires time.Time) {
+		if !a.Passed(expires) {
+			x.Upcoming = Earliest(x.Upcoming, expires)
+		} else if !expires.Before(r.Measured) {
+			x.Fresh++
+		}
+	}
+	if points == nil && r.Points.Count > 0 {
+		x.Upcoming = r.Points.FirstTime.Add(a.Terms.Policy.All)
+	}
+	// A run has a tail if it has versions that are newer than its last point.
+	tail := r.Last > r.Points.Last
+	a.Each(points, next, func(i int, expires time.Time) {
+		if note(expires); i < len(points)-1 {
+			x.Inner = Earliest(x.Inner, expires)
+		} else {
+			x.Last = expires
+		}
+	})
+	if tail && !next.IsZero() {
+		// The last run was already sifted against the log if it was written after its tail expired.
+		if expires := next.Add(a.Terms.Policy.All); !final || r.Written.Before(expires.Truncate(time.Second)) {
+			expires = latest(expires, r.Written)
+			note(expires)
+			x.Last = Earliest(x.Last, expires)
+		}
+	}
+	return x
+}
+
+func latest(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// Rewrite is a compaction for the sake of expiry.
+type Rewrite struct {
+	First, Runs int
+	// Log is set if the runs end with the last one, and are sifted against the only log pack. That
+	// pack is never compacted, but it may have replaced all their data.
+	Log bool
+}
+
+// Decision says what to do about one run.
+type Decision struct {
+	// Overdue is to be done whatever it frees. Its Runs is 0 if nothing is overdue.
+	Overdue Rewrite
+	// Measure are alternatives to measure in turn. The first that is Worthwhile is to be done.
+	Measure []Rewrite
+	// Costly is set if measuring takes so many requests that its date must be published.
+	Costly bool
+}
+
+// cheapFiles is the number of packs up to which a rewrite is measured at every examination.
+const cheapFiles = 16
+
+// Worthwhile reports whether a rewrite frees enough to be done before it is overdue.
+func Worthwhile(freed, total block.ByteCount) bool { return freed > 0 && 4*freed >= total }
+
+// span returns the merge that frees run i's newest versions, and those of the runs that it takes in.
+// Its Runs is 0 if there is none.
+func (a *Ager) span(runs []Run, i int, oneLogPack bool) Rewrite {
+	end := i
+	for end < len(runs) && a.Passed(runs[end].Last) {
+		end++
+	}
+	switch {
+	case end == i:
+	case end < len(runs):
+		return Rewrite{First: i, Runs: end + 1 - i}
+	case oneLogPack || end-i > 1:
+		return Rewrite{First: i, Runs: end - i, Log: oneLogPack}
+	}
+	return Rewrite{}
+}
+
+// deadlines returns when a run's inner points and its newest versions are overdue. Inner points that
+// had expired before the run was written were pinned then. Counting from that time keeps a rotation
+// of old snapshots from rewriting the whole volume with each deletion.
+func (a *Ager) deadlines(r *Run) (inner, last time.Time) {
+	if !r.Inner.IsZero() {
+		inner = latest(r.Inner, r.Written).Add(a.Terms.Grace())
+	}
+	if !r.Last.IsZero() {
+		last = r.Last.Add(a.Terms.Grace())
+	}
+	return inner, last
+}
+
+// Decide decides about run i. oneLogPack is set if the log has just one committed pack.
+//
+// Rewriting the oldest run can copy the whole volume. So a rewrite waits until the data has been
+// expired for the longest retention, unless it frees a quarter of the bytes. Measuring that reads all
+// tables, so it is repeated only when a quarter of that time or of the run's points has gone.
+func (a *Ager) Decide(runs []Run, i int, oneLogPack bool) (d Decision) {
+	r := &runs[i]
+	if a.Passed(r.Inner) {
+		d.Measure = append(d.Measure, Rewrite{First: i, Runs: 1})
+	}
+	span := a.span(runs, i, oneLogPack)
+	if span.Runs > 0 {
+		d.Measure = append(d.Measure, span)
+	}
+	if len(d.Measure) == 0 {
+		return d
+	}
+	widest := d.Measure[len(d.Measure)-1]
+	if inner, last := a.deadlines(r); a.Passed(inner) || a.Passed(last) && span.Runs > 0 {
+		return Decision{Overdue: widest}
+	}
+	files := 0
+	for _, x := range runs[i : i+widest.Runs] {
+		files += len(x.Files)
+	}
+	d.Costly = files > cheapFiles
+	since := a.Terms.Date.Sub(r.Measured)
+	if since >= a.Terms.Grace()/4 || since >= a.Terms.Interval() && (!d.Costly || 4*r.Fresh >= max(1, r.Points.Count)) {
+		return d
+	}
+	return Decision{}
+}
+
+// Due returns when a run must be examined again, or zero. It is never within the next Interval.
+func (a *Ager) Due(r *Run) time.Time {
+	due := r.Upcoming
+	if a.Passed(r.Inner) || a.Passed(r.Last) {
+		inner, last := a.deadlines(r)
+		due = Earliest(Earliest(due, r.Measured.Add(a.Terms.Grace()/4)), Earliest(inner, last))
+		if r.Fresh > 0 && len(r.Files) <= cheapFiles {
+			due = Earliest(due, r.Measured.Add(a.Terms.Interval()))
+		}
+	}
+	if due.IsZero() {
+		return due
+	}
+	return latest(due.Add(time.Second), a.Terms.Date.Add(a.Terms.Interval()))
+}
