@@ -3,13 +3,10 @@ package compact
 import (
 	"context"
 	"log/slog"
-	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/backup/check"
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/expiry"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/curate"
@@ -27,8 +24,11 @@ type Env struct {
 	Store   objstore.Store
 	Bulk    *bulk.Reader // may be nil
 	// Waits bounds the data in log packs, for small stores. The default is 1 GiB.
-	Waits  block.ByteCount
-	Logger *slog.Logger
+	Waits block.ByteCount
+	// SpareKeep returns the retention of a ?spare store, which shrinks as the store fills. If it is nil,
+	// the cluster's applies.
+	SpareKeep func() keep.Policy
+	Logger    *slog.Logger
 }
 
 // Detached compacts the backup of a volume that no gateway has, until nothing is left to do. writer
@@ -43,16 +43,21 @@ func Detached(ctx context.Context, env Env, id block.VolumeID, writer record.Wri
 	if err != nil {
 		return err
 	}
-	a := NewAuthority(env, r.Generation, id, r.Epoch)
+	a := &Authority{
+		Records: env.Records, Gate: env.Confirm, Store: env.Store, SpareKeep: env.SpareKeep, Generation: r.Generation, Volume: id, Epoch: r.Epoch,
+		Report: func(ctx context.Context, s objstore.Store, faults []view.Fault) error {
+			return check.Report(ctx, env.Records, s, faults)
+		},
+	}
 	c := curate.New(curate.Config{
 		Volume: view.Volume{Store: env.Store, Cluster: cluster.ID, ID: id}, Epoch: r.Epoch, Writer: pack.Writer(writer),
-		Authority: a, Bulk: env.Bulk, Damaged: LogDamage(env.Logger.With("volume", r.Name)),
+		Authority: a, Bulk: env.Bulk, Damaged: LogDamage(env.Logger),
 		Next: func(runs []pack.Merged, log []block.ByteCount) keep.Plan { return keep.Next(runs, log, env.Waits) },
 	})
 	if err := Run(ctx, c); err != nil {
 		return err
 	}
-	return a.Report(ctx, c.Result())
+	return a.Finish(ctx, c.Result())
 }
 
 // Run steps a curator until it has nothing left to do.
@@ -69,76 +74,4 @@ func LogDamage(log *slog.Logger) func(view.Fault) {
 	return func(f view.Fault) {
 		log.Error("compaction found a damaged or missing object in the backup; 'sextant backup verify' shows what is affected", "object", f.Key, "err", f.Err)
 	}
-}
-
-// Authority implements expiry.Authority with a backup record. It is not safe for concurrent use.
-type Authority struct {
-	env        Env
-	generation record.Generation
-	volume     block.VolumeID
-	epoch      block.VolumeEpoch
-	// seen and cluster are from the last call of Terms.
-	seen    record.Record
-	cluster record.Cluster
-}
-
-// NewAuthority returns the authority for the holder of an epoch, which comes from Begin or Acquire.
-func NewAuthority(env Env, g record.Generation, id block.VolumeID, epoch block.VolumeEpoch) *Authority {
-	return &Authority{env: env, generation: g, volume: id, epoch: epoch}
-}
-
-// Terms implements expiry.Authority. It needs no token, so that examining a backup writes nothing.
-func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
-	r, c, err := a.env.Records.Record(ctx, a.volume)
-	if err != nil {
-		return expiry.Terms{}, err
-	}
-	if err := owner.Refusal(c); err != nil {
-		return expiry.Terms{}, err
-	}
-	if r.Generation != a.generation || r.Epoch != a.epoch || r.Deletion != record.NotDeleting {
-		return expiry.Terms{}, block.Errorf(block.Fenced, "another gateway has taken over the backup of volume %s, or it is being deleted", r.Name)
-	}
-	a.seen, a.cluster = r, c
-	policy := keep.Policy(c.Keep)
-	if policy == (keep.Policy{}) {
-		policy = keep.DefaultPolicy
-	}
-	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Hold: !c.Adopted}, nil
-}
-
-// Floor implements expiry.Authority.
-func (a *Authority) Floor(ctx context.Context, upTo pack.Moment) ([]pack.MomentNumber, error) {
-	if upTo.Number == 0 {
-		return a.seen.Pinned(), nil
-	}
-	r, _, err := a.raiseFloor(ctx, upTo.Number)
-	return r.Pinned(), err
-}
-
-// Confirm implements expiry.Authority.
-func (a *Authority) Confirm(ctx context.Context) (time.Time, error) {
-	_, c, err := a.raiseFloor(ctx, 0)
-	return c.Date, err
-}
-
-func (a *Authority) raiseFloor(ctx context.Context, upTo block.MomentNumber) (record.Record, record.Cluster, error) {
-	if _, err := a.env.Confirm(ctx, a.env.Store); err != nil {
-		return record.Record{}, record.Cluster{}, err
-	}
-	return a.env.Records.RaiseFloor(ctx, a.generation, a.volume, a.epoch, upTo)
-}
-
-// Damaged implements expiry.Authority.
-func (a *Authority) Damaged(ctx context.Context, faults []view.Fault) error {
-	return check.Report(ctx, a.env.Records, a.env.Store, faults)
-}
-
-// Report tells the record when compaction is next due, and which data keys and origins the backup no
-// longer needs.
-func (a *Authority) Report(ctx context.Context, r expiry.Result) error {
-	if !r.Examined { // the history does not contain the head, which the check will report
-		r = expiry.Result{Next: a.cluster.Date.Add(a.cluster.Day() / 2)}
-	}
-	return a.env.Records.Compacted(ctx, a.seen, record.Compacted{Epoch: a.epoch, Next: r.Next, Oldest: r.Oldest.LSN.Epoch(), OriginFree: r.OriginFree})
 }

@@ -1,0 +1,111 @@
+package compact
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/expiry"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/keep"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// Records are the calls that a compactor makes. [client.Client] implements and documents them.
+type Records interface {
+	Record(ctx context.Context, id block.VolumeID) (record.Record, record.Cluster, error)
+	RaiseFloor(ctx context.Context, g record.Generation, id block.VolumeID, epoch block.VolumeEpoch, upTo block.MomentNumber) (record.Record, record.Cluster, error)
+	Compacted(ctx context.Context, seen record.Record, done record.Compacted) error
+}
+
+// Authority implements expiry.Authority with a backup record. It is not safe for concurrent use.
+type Authority struct {
+	Records Records
+	// Gate and SpareKeep are Env.Confirm and Env.SpareKeep.
+	Gate      func(context.Context, objstore.Store) (record.Cluster, error)
+	SpareKeep func() keep.Policy
+	// Report records damage, as check.Report does. It may be nil.
+	Report func(context.Context, objstore.Store, []view.Fault) error
+	Store  objstore.Store
+
+	// Generation and Epoch come from Begin or Acquire.
+	Generation record.Generation
+	Volume     block.VolumeID
+	Epoch      block.VolumeEpoch
+
+	// seen and cluster are from the last call of Terms.
+	seen    record.Record
+	cluster record.Cluster
+}
+
+// Terms implements expiry.Authority. It needs no token, so that examining a backup writes nothing.
+func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
+	r, c, err := a.Records.Record(ctx, a.Volume)
+	if err != nil {
+		return expiry.Terms{}, err
+	}
+	if err := owner.Refusal(c); err != nil {
+		return expiry.Terms{}, err
+	}
+	if r.Generation != a.Generation || r.Epoch != a.Epoch {
+		return expiry.Terms{}, block.Errorf(block.Fenced, "another session or compactor has taken over the backup of volume %s", r.Name)
+	}
+	if r.Foreign != (record.Pack{}) || r.Deletion != record.NotDeleting {
+		return expiry.Terms{}, block.Errorf(block.Held, "the backup of volume %s is being deleted, or another cluster has written to it", r.Name)
+	}
+	a.seen, a.cluster = r, c
+	policy := keep.Policy(c.Keep)
+	if c.Spare && a.SpareKeep != nil {
+		policy = a.SpareKeep()
+	}
+	if policy == (keep.Policy{}) {
+		policy = keep.DefaultPolicy
+	}
+	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Hold: !c.Adopted}, nil
+}
+
+// Floor implements expiry.Authority.
+func (a *Authority) Floor(ctx context.Context, upTo pack.Moment) ([]pack.MomentNumber, error) {
+	if upTo.Number == 0 {
+		return a.seen.Pinned(), nil
+	}
+	if _, err := a.Gate(ctx, a.Store); err != nil {
+		return nil, err
+	}
+	r, _, err := a.Records.RaiseFloor(ctx, a.Generation, a.Volume, a.Epoch, upTo.Number)
+	if errors.Is(err, block.Held) { // an unreadable history may have pins here; compaction itself can go on
+		err = block.Errorf(block.Behind, "%v", err)
+	}
+	return r.Pinned(), err
+}
+
+// Confirm implements expiry.Authority.
+func (a *Authority) Confirm(ctx context.Context) (time.Time, error) {
+	if _, err := a.Gate(ctx, a.Store); err != nil {
+		return time.Time{}, err
+	}
+	_, c, err := a.Records.RaiseFloor(ctx, a.Generation, a.Volume, a.Epoch, 0)
+	return c.Date, err
+}
+
+// Damaged implements expiry.Authority.
+func (a *Authority) Damaged(ctx context.Context, faults []view.Fault) error {
+	if a.Report == nil {
+		return nil
+	}
+	return a.Report(ctx, a.Store, faults)
+}
+
+// Finish tells the record when compaction is next due, and which data keys and origins the backup no
+// longer needs.
+func (a *Authority) Finish(ctx context.Context, r expiry.Result) error {
+	if !r.Examined { // the history does not contain the head, which the check will report
+		r = expiry.Result{Next: a.cluster.Date.Add(a.cluster.Day() / 2)}
+	}
+	return a.Records.Compacted(ctx, a.seen, record.Compacted{Epoch: a.Epoch, Next: r.Next, Oldest: r.Oldest.LSN.Epoch(), OriginFree: r.OriginFree})
+}
