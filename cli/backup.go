@@ -51,11 +51,7 @@ func backupCommand() *cli.Command {
 				Name: "flush", ArgsUsage: "VOLUME", Usage: "store now what a killed gateway has left of a volume that nobody uses",
 				Flags: adminFlags(withFlag()), Action: adminFor([]string{"VOLUME"}, flushBackup),
 			},
-			{
-				Name: "restore-cluster", Usage: "make all volumes that a store has anew, in this cluster, as they were at a time",
-				Flags:  adminFlags(storeFlag(), stringFlag("time", "now", times.Forms), stringFlag("cluster", "", "the id of the cluster that had them, if the store has several"), clusterLostFlag(), withFlag()),
-				Action: withBackup(nil, restoreCluster),
-			},
+			restoreClusterCommand(),
 			gcCommand(),
 			{
 				Name: "delete", ArgsUsage: "VOLUME", Usage: "delete the backup of a deleted volume, with its snapshots",

@@ -12,7 +12,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
-	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -61,51 +60,25 @@ func TestC12RestoreHasTheLastListAndOwner(t *testing.T) {
 	if spec.Owner != owner || !spec.Access.Listed() || allowedClients(spec.Access) != "client/web1" {
 		t.Errorf("the restored volume has owner %q and list %+v", spec.Owner, spec.Access)
 	}
-
-	setBackup(t, m, folder+"/not-mounted")
-	listedVolume(t, m, "v", "web1")
-	testutil.Must(t, deleteVolume(t.Context(), c, m))
-	if !strings.Contains(said.String(), "warning: its client list") {
-		t.Errorf("without the store, delete says %q", said)
-	}
 }
 
-func TestC12GatewayStoresListsOfTrashedVolumes(t *testing.T) {
-	at := beginBackup(t, memstore.New(), block.ClusterID{1}, block.VolumeID{2})
-	var lists savedLists
-	for i, owner := range []metadata.Owner{"web", "db", "", "web"} {
-		v := metadata.Volume{ID: at.ID, Deleting: true, Trash: 1, Owner: owner, Access: &metadata.Access{Number: metadata.AccessNumber(i + 1), Clients: []metadata.Allowed{{Client: "of-" + string(owner)}}}}
-		testutil.Must(t, lists.keep(t.Context(), at.Store, at.Cluster, []metadata.Volume{v}))
-		if got, err := at.Owner(t.Context()); err != nil || got != string(owner) {
-			t.Errorf("stored owner %q, %v; want %q", got, err, owner)
-		}
-		if got, err := restore.StoredAccess(t.Context(), at); err != nil || got == nil || got.Clients[0] != v.Access.Clients[0] {
-			t.Errorf("stored list %+v, %v; want %+v", got, err, v.Access)
-		}
-	}
-}
-
-// After --owner none, a process that has not seen the earlier owner must still clear it in the store.
-func TestC12DeletedVolumeLosesItsEarlierOwner(t *testing.T) {
+// Below the backup level, 'volume delete' stores the list itself.
+func TestC12SaveNow(t *testing.T) {
 	m, folder := loneMember(t), t.TempDir()
 	setBackup(t, m, folder)
-	v := listedVolume(t, m, "v", "*")
+	v := listedVolume(t, m, "v", "web1")
 	info, err := m.ClusterInfo(t.Context())
 	testutil.Must(t, err)
 	store, err := openStore(t.Context(), folder)
 	testutil.Must(t, err)
 	at := beginBackup(t, store, info.Cluster, v.ID)
-	for name, save := range map[string]func() error{
-		"volume delete": func() error { return saveBeforeDelete(t.Context(), m, v) },
-		"a new gateway": func() error {
-			return new(savedLists).keep(t.Context(), store, info.Cluster, []metadata.Volume{{ID: v.ID, Deleting: true, Trash: 1}})
-		},
-	} {
-		testutil.Must(t, at.SetOwner(t.Context(), "web"))
-		testutil.Must(t, save())
-		if got, err := at.Owner(t.Context()); err != nil || got != "" {
-			t.Errorf("after %s the stored owner is %q, %v", name, got, err)
-		}
+	testutil.Must(t, saveNow(t.Context(), m, v))
+	if list, err := at.Access(t.Context()); err != nil || list == nil || len(list.Clients) != 1 {
+		t.Errorf("stored list %+v, %v", list, err)
+	}
+	setBackup(t, m, folder+"/not-mounted")
+	if saveNow(t.Context(), m, v) == nil {
+		t.Error("a store that is not mounted causes no error")
 	}
 }
 

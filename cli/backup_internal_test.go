@@ -4,8 +4,10 @@ import (
 	"context"
 	"testing"
 
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -36,12 +38,12 @@ func TestE8NewestHoldersCount(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := keys(4)
-	lists := savedLists{volume: func(context.Context, string) (metadata.Volume, error) {
+	lists := catalog.Legacy{Clock: clock.Real(), Volume: func(context.Context, string) (metadata.Volume, error) {
 		return metadata.Volume{ID: v.At.ID, Keys: now}, nil
 	}}
 	for _, revision := range []metadata.KeysRevision{4, 6} {
 		now = keys(revision)
-		if err := lists.keep(t.Context(), v.At.Store, v.At.Cluster, []metadata.Volume{{ID: v.At.ID, Keys: now.Listed()}}); err != nil {
+		if err := lists.Publish(t.Context(), v.At.Store, v.At.Cluster, []metadata.Volume{{ID: v.At.ID, Keys: now.Listed()}}); err != nil {
 			t.Fatal(err)
 		}
 		if k, err := v.Keys(t.Context()); err != nil || !k.Equal(keys(max(revision, 5))) {

@@ -3,9 +3,9 @@ package cli
 import (
 	"context"
 	"log/slog"
-	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/agent"
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -13,15 +13,12 @@ import (
 	"github.com/sextantdisk/sextant/volume"
 )
 
-// watchEvery is how often a gateway publishes access lists.
-const watchEvery = 10 * time.Second
-
 // startAgent starts the gateway's background backup work.
 func (g *gateway) startAgent(m *metadata.Client, cluster block.ClusterID, name metadata.GatewayID, described string, plan func() (upload.Plan, error), hasKeys bool, log *slog.Logger) {
 	g.agent = agent.Start(agent.Config{
 		Cluster: cluster, Gateway: name, Description: described, HasKeys: hasKeys,
 		Metadata: m, Plan: plan, Volumes: detachedVolumes{g.manager}, Uploads: g.archive, Clock: clock.Real(), Logger: log,
-		Publish: (&savedLists{volume: m.Volume}).keep,
+		Publish: (&catalog.Legacy{Volume: m.Volume, Clock: clock.Real()}).Publish,
 		Age:     func(ctx context.Context) { ageDaily(ctx, m, plan, log) },
 	})
 }

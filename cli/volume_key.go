@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"text/tabwriter"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume/holder"
@@ -47,8 +49,9 @@ func withFlag() cli.Flag {
 func volumeKeyCommand() *cli.Command {
 	return &cli.Command{Name: "key", Usage: "say who can open an encrypted volume", Subcommands: []*cli.Command{
 		{Name: "list", Usage: "list who holds the keys of a volume, and what these are for", ArgsUsage: "VOLUME", Flags: adminFlags(), Action: admin([]string{"VOLUME"}, listHolders)},
-		{Name: "add", Usage: "give the keys to one more holder", ArgsUsage: "VOLUME HOLDER", Description: holdersHelp,
-			Flags: adminFlags(withFlag(), passphraseFileFlag()), Action: adminFor([]string{"VOLUME", "HOLDER"}, addHolder)},
+		{Name: "add", Usage: "give the keys to one more holder", ArgsUsage: "VOLUME HOLDER",
+			Description: holdersHelp + "\nThe holder is also added to the backups of deleted volumes that VOLUME has replaced. VOLUME may be the id of such a volume.",
+			Flags:       adminFlags(withFlag(), passphraseFileFlag(), &cli.BoolFlag{Name: "cluster-lost", Usage: "also change backups of another cluster, which is permanently lost"}), Action: adminFor([]string{"VOLUME", "HOLDER"}, addHolder)},
 		{Name: "remove", Usage: "take the keys from a holder", ArgsUsage: "VOLUME NUMBER", Flags: adminFlags(), Action: admin([]string{"VOLUME", "NUMBER"}, removeHolder)},
 		{Name: "renew", Usage: "have new data encrypted with another key", ArgsUsage: "VOLUME",
 			Description: "Without --rewrite, data that is there stays as it is, and needs its old key.",
@@ -144,6 +147,9 @@ func addHolder(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		return err
 	}
 	v, err := encrypted(ctx, c, m)
+	if id, wrong := block.ParseVolumeID(c.Args().First()); wrong == nil && errors.Is(err, block.NotFound) && hasBackup(ctx, m) {
+		return addHolderToBackup(ctx, c, m, id)
+	}
 	if err != nil {
 		return err
 	}
@@ -164,6 +170,9 @@ func addHolder(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		return err
 	}
 	did(c, "volume %s can be opened by %s", now.Name, holder.ForWhom(now.Keys))
+	forPredecessors(ctx, c, m, &now, func(ctx context.Context, r *restore.Client) error {
+		return r.AddHolderToPredecessors(ctx, now, h, c.Bool("cluster-lost"))
+	})
 	return showHolders(c, &now)
 }
 
@@ -189,6 +198,7 @@ func removeHolder(ctx context.Context, c *cli.Context, m *metadata.Client) error
 	}
 	did(c, "volume %s can be opened by %s\nwho was removed may have kept the data keys: 'sextant volume key renew %s --with FILE' has new data encrypted with another one", now.Name, holder.ForWhom(now.Keys), now.Name)
 	warnOfOne(c, &now)
+	warnOfPredecessorKeys(ctx, c, m, v, &now)
 	warnOfLockout(ctx, c, m, &now)
 	return showHolders(c, &now)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -96,7 +97,8 @@ func (v Volume) Access(ctx context.Context) (*Access, error) {
 	if err != nil || last.Key == "" {
 		return nil, err
 	}
-	a := &Access{}
+	inverted, _ := strconv.ParseUint(string(last.Key[len(last.Key)-16:]), 16, 64) // lastSaid has checked it
+	a := &Access{Number: AccessNumber(^inverted)}
 	if err := v.learn(ctx, last, saidMax, "who may use the volume", a); err != nil {
 		return nil, err
 	}

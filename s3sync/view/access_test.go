@@ -50,7 +50,6 @@ func TestC12StoreKnowsTheLastList(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	last.Number = 0 // it is in the name
 	if a, err := v.Access(t.Context()); err != nil || !reflect.DeepEqual(*a, last) {
 		t.Errorf("%+v, %v, want %+v", a, err, last)
 	}

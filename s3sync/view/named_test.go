@@ -46,9 +46,8 @@ func TestK40StrayFilesAreIgnored(t *testing.T) {
 	testutil.Must(t, v.SetName(ctx, snapshot))
 	testutil.Must(t, v.SetAccess(ctx, view.Access{Number: 1, Clients: []view.Allowed{{Client: "web1"}}}))
 	testutil.Must(t, v.SetKeys(ctx, 1, []byte("wrapped")))
-	testutil.Must(t, v.SetOwner(ctx, "web"))
 	root := pack.Root(v.Cluster, v.ID)
-	for _, dir := range []string{"", v.Cluster.String() + "/", pack.Root(v.Cluster, block.VolumeID{}), root, root + "snapshot/", root + "access/", root + "keys/", root + "owner/"} {
+	for _, dir := range []string{"", v.Cluster.String() + "/", pack.Root(v.Cluster, block.VolumeID{}), root, root + "snapshot/", root + "access/", root + "keys/"} {
 		for _, name := range []string{"Thumbs.db", "desktop.ini", "Trash/before"} {
 			testutil.Must(t, s.Put(ctx, objstore.Key(dir+name), []byte("[.ShellClassInfo]")))
 		}
@@ -64,9 +63,6 @@ func TestK40StrayFilesAreIgnored(t *testing.T) {
 	}
 	if k, err := v.LastKeys(ctx); err != nil || string(k) != "wrapped" {
 		t.Errorf("LastKeys = %q, %v", k, err)
-	}
-	if o, err := v.Owner(ctx); err != nil || o != "web" {
-		t.Errorf("Owner = %q, %v", o, err)
 	}
 }
 

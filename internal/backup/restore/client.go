@@ -22,6 +22,7 @@ type Metadata interface {
 	client.Invoker
 	ClusterInfo(ctx context.Context) (metadata.ClusterInfo, error)
 	Settings(ctx context.Context) ([]metadata.SettingInForce, error)
+	SetSettings(ctx context.Context, changes []metadata.SettingText) ([]metadata.SettingInForce, error)
 	Quotas(ctx context.Context) ([]metadata.Quota, error)
 	Volume(ctx context.Context, nameOrID string) (metadata.Volume, error)
 	Volumes(ctx context.Context) ([]metadata.Volume, error)

@@ -5,178 +5,384 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/setting"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// ClusterVolume is what became of one volume.
+// ClusterVolume is the result of RestoreCluster for one volume.
 type ClusterVolume struct {
-	Volume string     `json:"volume"`
-	Source string     `json:"source"` // the id that it had
-	At     *time.Time `json:"at"`
-	There  bool       `json:"there,omitempty"` // it was there before, and stays as it is
-	Lost   string     `json:"lost,omitempty"`  // what the store lacks, and with it what was written after At
-	Error  string     `json:"error,omitempty"`
+	Volume  string
+	Source  string     // the ID that it had
+	At      *time.Time // of the restore point; nil if none was used
+	There   bool       // the cluster has it already
+	Lost    string     // what the store lacks, and with it the writes after At
+	Error   string
+	Skipped string // why it was left out, which is no failure
+	Warning string // it was restored, but from an older object than the newest (K40)
 }
 
 // ClusterOptions select what RestoreCluster restores.
 type ClusterOptions struct {
 	Options
 	Cluster string    // its ID; needed if the store has several
-	Time    time.Time // zero: now
+	Time    time.Time // zero: each volume's newest restore point
+	// Now says that Time had not passed when the command began, and means the newest restore points.
+	Now         bool
+	SkipDeleted bool
+	Settings    bool // also apply the cluster's settings
 	// Describe returns what is added to the message about a restored volume. It may be nil.
 	Describe func(metadata.Volume) string
 }
 
-// RestoreCluster restores all volumes of a cluster. If some fail, it returns both the results and an error.
+// RestoreCluster restores all volumes of a cluster, with their names and settings (K34). It may be
+// repeated. If some volumes fail or are incomplete, it returns both the results and an error (K40).
 func (c *Client) RestoreCluster(ctx context.Context, o ClusterOptions) ([]ClusterVolume, error) {
-	all, err := c.List(ctx)
-	if !Partial(err) {
-		return nil, err
-	}
-	if all, err = c.ofCluster(o.Cluster, all); err != nil {
-		return nil, err
-	}
-	r := clusterRestore{c: c, o: o, made: map[string]bool{}}
-	results := []ClusterVolume{}
-	failed, behind := 0, 0
-	for _, v := range all {
-		j := r.restore(ctx, v)
-		switch {
-		case j.Error != "":
-			failed++
-		case j.Lost != "":
-			behind++
-		}
-		results = append(results, j)
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-	}
-	if failed > 0 {
-		err = block.Errorf(block.Unavailable, "%d of %s were not restored", failed, block.Counted(len(all), "volume"))
-	}
-	if behind > 0 {
-		err = errors.Join(err, block.Errorf(block.Corrupt, "the backup has lost what was written last to %d of %s", behind, block.Counted(len(all), "volume")))
-	}
-	return results, err
-}
-
-// clusterRestore makes the volumes of a cluster anew, one after the other.
-type clusterRestore struct {
-	c    *Client
-	o    ClusterOptions
-	made map[string]bool // by the names that they had
-}
-
-// restore makes a volume anew, and says what became of it.
-func (r *clusterRestore) restore(ctx context.Context, s Summary) ClusterVolume {
-	v := s.Backup
-	j := ClusterVolume{Volume: v.Name, Source: v.At.ID.String()}
-	if now, err := r.c.Meta.Volume(ctx, j.Source); err == nil && !now.Deleting && r.o.Time.IsZero() {
-		return r.there(now.Name, v, j)
-	}
-	name := cmp.Or(v.Name, j.Source)
-	p, err := r.point(ctx, v, &j)
-	moment := p.Moment
-	var restored metadata.Volume
-	if err == nil {
-		if r.made[name] { // it had the name before: a rollback, or a volume made anew
-			name = untilName(name, moment.Time)
-			j.Volume = name
-		}
-		restored, err = r.c.Meta.Volume(ctx, name)
-		switch {
-		case err == nil && isFrom(restored.ID, v.At, moment):
-			return r.there(name, v, j)
-		case err == nil:
-			err = block.Errorf(block.Exists, "the cluster has a volume of that name")
-		case errors.Is(err, block.NotFound):
-			restored, err = r.c.Create(ctx, p, name, r.o.Options)
-		}
-	}
+	found, err := c.chooseCluster(ctx, o.Cluster)
 	if err != nil {
-		j.Error = err.Error()
-		what := fmt.Sprintf("volume %s was not restored: %v", name, err)
-		if errors.Is(err, block.Exists) {
-			what += fmt.Sprintf("; 'sextant volume restore --from %q %s NEW' makes it under another name", r.c.Store, v.At.ID)
-		}
-		r.c.notify("%s", what)
-		return j
+		return nil, err
 	}
-	r.made[v.Name] = true
-	what := r.describe(restored)
+	r := clusterRestore{Client: c, o: o, survey: found, names: map[string]bool{}, living: map[block.VolumeID]string{}}
+	if !o.Now {
+		r.past = o.Time
+	}
+	if err := r.assignNames(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.restoreSettings(ctx); err != nil {
+		return nil, err
+	}
+	results := make([]ClusterVolume, 0, len(found.volumes))
+	for i := range found.volumes {
+		results = append(results, r.restore(ctx, &found.volumes[i]))
+		if ctx.Err() != nil {
+			return nil, block.Errorf(block.Unavailable, "interrupted at volume %d of %d. The volumes restored so far stay. To continue, run the command again", i+1, len(found.volumes))
+		}
+	}
+	return results, errors.Join(found.catalog.damage, summarize(results))
+}
+
+// summarize returns an error if any volume is missing or incomplete.
+func summarize(results []ClusterVolume) error {
+	var errs []error
+	count := func(kind block.Kind, format string, text func(ClusterVolume) string) {
+		if n := len(slices.DeleteFunc(slices.Clone(results), func(v ClusterVolume) bool { return text(v) == "" })); n > 0 {
+			errs = append(errs, block.Errorf(kind, format, n, block.Counted(len(results), "volume")))
+		}
+	}
+	count(block.Unavailable, "%d of %s were not restored", func(v ClusterVolume) string { return v.Error })
+	count(block.Corrupt, "the backup has lost what was written last to %d of %s", func(v ClusterVolume) string { return v.Lost })
+	count(block.Corrupt, "%d of %s were restored with a warning", func(v ClusterVolume) string { return v.Warning })
+	return errors.Join(errs...)
+}
+
+// clusterRestore restores the volumes of a cluster, one after the other.
+type clusterRestore struct {
+	*Client
+	o      ClusterOptions
+	survey *survey
+	past   time.Time                 // zero: now
+	names  map[string]bool           // that volumes get
+	living map[block.VolumeID]string // the volumes that the cluster has, with their names
+}
+
+// assignNames names the volumes. Those that the cluster still has keep their present names.
+func (r *clusterRestore) assignNames(ctx context.Context) error {
+	catalog.AssignNames(r.survey.catalog.Catalog, r.survey.volumes, r.past)
+	present, err := r.Meta.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range present {
+		if _, inStore := r.survey.recordErrs[v.ID]; inStore && !v.Deleting && r.o.Time.IsZero() {
+			r.living[v.ID], r.names[v.Name] = v.Name, true
+		}
+	}
+	for i := range r.survey.volumes {
+		if v := &r.survey.volumes[i]; !v.Unborn && r.living[v.ID] == "" {
+			v.Displaced, r.names[v.Name] = r.names[v.Name], true
+		}
+	}
+	return nil
+}
+
+// restoreSettings applies the catalog's cluster settings, or names those that differ.
+func (r *clusterRestore) restoreSettings(ctx context.Context) error {
+	stored := r.survey.catalog.Catalog
+	if stored == nil {
+		if r.o.Settings {
+			return block.Errorf(block.NotFound, "%s has no readable catalog, and so no cluster settings. Run the command without --settings", r.Store)
+		}
+		return nil
+	}
+	inForce, err := r.Meta.Settings(ctx)
+	if err != nil {
+		return err
+	}
+	var changes []metadata.SettingText
+	var shown []string
+	for _, name := range slices.Sorted(maps.Keys(stored.Settings)) {
+		value := stored.Settings[name]
+		want, err := setting.Read(name, value)
+		i := slices.IndexFunc(inForce, func(s metadata.SettingInForce) bool { return s.Name == name })
+		switch {
+		case err != nil || i < 0:
+			r.warn("the cluster setting %s=%s was not restored: this release does not support it", name, value)
+		case inForce[i].Value != want.Value || inForce[i].Text != want.Text:
+			changes, shown = append(changes, metadata.SettingText{Name: name, Value: value}), append(shown, name+"="+value)
+		}
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+	if !r.o.Settings {
+		r.notify("the cluster's settings were not restored. To apply them, add --settings, or run: sextant cluster set %s", strings.Join(shown, " "))
+		return nil
+	}
+	if _, err := r.Meta.SetSettings(ctx, changes); err != nil {
+		return err
+	}
+	r.notify("restored the cluster's settings: %s", strings.Join(shown, " "))
+	return nil
+}
+
+// restore restores one volume, and reports the result.
+func (r *clusterRestore) restore(ctx context.Context, v *catalog.Volume) ClusterVolume {
+	j := ClusterVolume{Volume: v.Name, Source: v.ID.String(), Skipped: r.whySkip(v)}
+	var restored metadata.Volume
+	var err error
+	if name := r.living[v.ID]; name != "" {
+		j.Volume, j.There, j.Skipped = name, true, ""
+	} else if j.Skipped == "" {
+		restored, err = r.recreate(ctx, v, &j)
+	}
+	switch {
+	case err != nil:
+		if j.Error = err.Error(); errors.Is(err, block.Exists) {
+			err = fmt.Errorf("%w; 'sextant volume restore --from %q %s NEW' restores it under another name", err, r.Store, v.ID)
+		}
+		r.notify("volume %s was not restored: %v", j.Volume, err)
+	case j.There:
+		r.notify("volume %s is there already, and stays as it is", j.Volume)
+	case j.Skipped != "":
+		r.notify("volume %s was skipped: %s", j.Volume, j.Skipped)
+	default:
+		r.report(v, restored, &j)
+	}
+	return j
+}
+
+func (r *clusterRestore) whySkip(v *catalog.Volume) string {
+	switch {
+	case v.Record != nil && v.Record.Erased:
+		return "its backup is being deleted"
+	case v.Unborn:
+		return "it was created after " + times.Format(r.past)
+	case v.Deleted && r.o.SkipDeleted:
+		return "it was deleted"
+	}
+	return ""
+}
+
+func (r *clusterRestore) report(v *catalog.Volume, restored metadata.Volume, j *ClusterVolume) {
+	what := "is empty, as it was"
+	if j.At != nil {
+		what = "is as it was at " + times.Format(*j.At)
+	}
+	if r.o.Describe != nil {
+		what += r.o.Describe(restored)
+	}
 	if j.Lost != "" {
 		what += ": what was written after that is lost, for the store lacks " + j.Lost
 	}
-	r.c.notify("volume %s is as it was at %s%s", name, times.Format(moment.Time), what)
-	return j
+	r.notify("volume %s %s", j.Volume, what)
+	switch {
+	case v.Deleted:
+		r.notify("volume %s had been deleted. To leave such volumes out, use --skip-deleted", j.Volume)
+	case v.Summary().Excluded:
+		r.warn("volume %s was excluded from the backup (--backup off), so it lacks any later writes. It is excluded here too", j.Volume)
+	}
+	if j.Warning != "" {
+		r.warn("volume %s: %s", j.Volume, j.Warning)
+	}
 }
 
-// there says that v needs no restore: the cluster has it still, or a former run has made it anew.
-func (r *clusterRestore) there(name string, v Backup, j ClusterVolume) ClusterVolume {
-	r.made[v.Name] = true
-	j.Volume, j.There = name, true
-	r.c.notify("volume %s is there already, and stays as it is", name)
-	return j
-}
-
-// point returns what v is restored from. What is lost after it goes into j.
-func (r *clusterRestore) point(ctx context.Context, v Backup, j *ClusterVolume) (p Point, err error) {
-	if p.Backup, err = r.c.Open(ctx, v); err != nil {
-		return p, err
+// recreate creates a volume, unless it sets j.There or j.Skipped.
+func (r *clusterRestore) recreate(ctx context.Context, v *catalog.Volume, j *ClusterVolume) (restored metadata.Volume, err error) {
+	p, err := r.point(ctx, v, j)
+	if err != nil || j.Skipped != "" {
+		return restored, err
 	}
-	last, err := p.History.Last()
-	lost := r.c.lostTail(p.Backup)
-	if err != nil {
-		return p, cmp.Or(lost, err)
+	if v.Displaced {
+		j.Volume = r.freeName(v, p)
 	}
-	at := r.o.Time
-	if p.Moment = last; !at.IsZero() {
-		if p.Moment, err = r.c.lookup(ctx, p.Backup, at); err != nil {
-			return p, err
+	switch there, err := r.Meta.Volume(ctx, j.Volume); {
+	case err == nil && isFrom(there.ID, p.At, p.Moment):
+		j.There = true
+		return there, nil
+	case err == nil:
+		return restored, block.Errorf(block.Exists, "the cluster has a volume of that name")
+	case !errors.Is(err, block.NotFound):
+		return restored, err
+	}
+	if p.Backup, err = r.withDescription(ctx, p.Backup); err != nil {
+		return restored, err
+	}
+	o := r.o.Options
+	o.Edit = func(spec *metadata.VolumeSpec) {
+		if r.past.IsZero() && v.Record != nil { // growth alone creates no restore point
+			spec.Geometry.Size = max(spec.Geometry.Size, v.Record.Size)
+		}
+		if spec.MaxSize < spec.Geometry.Size {
+			spec.MaxSize = 0
 		}
 	}
-	j.At = &p.Moment.Time
-	if lost != nil && p.Moment.Number == last.Number && (at.IsZero() || at.After(p.Time())) {
+	if p.Moment.Number == 0 {
+		restored, err = r.createEmpty(ctx, v, p.Backup, j.Volume)
+	} else {
+		restored, err = r.Create(ctx, p, j.Volume, o)
+	}
+	if err != nil {
+		return restored, err
+	}
+	warning := p.Degraded()
+	if v.Summary().Excluded {
+		_, err := r.Meta.ChangeVolume(ctx, restored.ID.String(), metadata.VolumeChange{Backup: new(bool)})
+		warning = errors.Join(warning, err)
+	}
+	if warning != nil {
+		j.Warning = warning.Error()
+	}
+	return restored, nil
+}
+
+// freeName returns NAME-until-TIME for a volume whose name another one gets. It is the same in every run.
+func (r *clusterRestore) freeName(v *catalog.Volume, p Point) string {
+	until := p.Time()
+	if p.Moment.Number == 0 && v.Record != nil {
+		until = v.Record.Created
+	}
+	for r.names[untilName(v.Name, until)] {
+		until = until.Add(time.Second)
+	}
+	r.names[untilName(v.Name, until)] = true
+	return untilName(v.Name, until)
+}
+
+// point finds the restore point, and notes in j what is lost after it. An empty volume has the zero Moment.
+func (r *clusterRestore) point(ctx context.Context, v *catalog.Volume, j *ClusterVolume) (Point, error) {
+	b := Backup{At: view.Volume{Store: r.Store, Cluster: r.survey.cluster, ID: v.ID}, Name: v.Name, stored: &storedVolume{*v, r.survey.recordErrs[v.ID]}}
+	b, err := r.Open(ctx, b)
+	if errors.Is(err, block.NotFound) {
+		return Point{Backup: b}, r.withoutData(v, j)
+	}
+	if err != nil {
+		return Point{}, err
+	}
+	if v.Summary().Empty && b.History.Lost().Err == nil { // it was attached, and only read
+		if first, err := b.History.First(); errors.Is(err, view.ErrNone) || err == nil && !r.past.IsZero() && r.past.Before(first.Taken()) {
+			return Point{Backup: b}, r.withoutData(v, j)
+		}
+	}
+	p, err := r.PointAt(ctx, b, Ref{Volume: v.ID.String(), Time: r.past})
+	if err != nil && (p.Moment.Number == 0 || !errors.Is(err, block.Corrupt)) {
+		return p, err
+	}
+	at := p.Time()
+	j.At = &at
+	switch {
+	case err == nil:
+		j.Lost, err = r.missingHead(v, p)
+		return p, err
+	case !r.past.IsZero() && p.History.LostAfter(p.Moment, r.past):
+		j.Lost = "all that was written up to its next restore point"
+	case p.History.Lost().Err != nil:
 		j.Lost = string(p.History.Lost().Key)
-	} else if p.History.LostAfter(p.Moment, at) {
-		j.Lost = "all that was written up to the next moment that it has"
+	default:
+		return p, err
 	}
 	return p, nil
 }
 
-// ofCluster keeps the volumes of the one cluster that is meant, those that were written last first:
-// of several with one name the last one gets it.
-func (c *Client) ofCluster(want string, all []Summary) ([]Summary, error) {
-	slices.SortStableFunc(all, func(a, b Summary) int { return b.Last.Compare(a.Last) })
-	var clusters, shown []string // the one that was written last first
-	for _, v := range all {
-		if id := v.At.Cluster.String(); !slices.Contains(clusters, id) {
-			clusters, shown = append(clusters, id), append(shown, id+", written last at "+times.Format(v.Last))
+// missingHead says what is wrong if the history does not contain the catalog's head: its last packs are
+// gone, or a copy of the cluster has written other ones (K30).
+func (r *clusterRestore) missingHead(v *catalog.Volume, p Point) (string, error) {
+	if v.Entry == nil || v.Entry.Head.Number == 0 {
+		return "", nil
+	}
+	head := v.Entry.Head
+	lacks := fmt.Sprintf("restore point %d of %s, which the cluster had stored", head.Number, times.Format(head.Time))
+	last, err := p.History.Last()
+	if err != nil || last.Number < head.Number {
+		if p.Moment.Number < last.Number {
+			lacks = "" // the time asked for is before the loss
 		}
+		return lacks, err
 	}
+	m, err := p.History.Numbered(head.Number)
 	switch {
-	case len(all) == 0:
-		return nil, block.Errorf(block.NotFound, "%s has no backup of any volume", c.Store)
-	case want == "" && len(clusters) > 1:
-		return nil, usagef("%s has backups of several clusters: choose with --cluster one of %s", c.Store, strings.Join(shown, "; "))
-	case want != "" && !slices.Contains(clusters, want):
-		return nil, usagef("%s has no backup of cluster %s; it has %s", c.Store, want, strings.Join(clusters, ", "))
-	case want != "":
-		all = slices.DeleteFunc(all, func(v Summary) bool { return v.At.Cluster.String() != want })
+	case errors.Is(err, block.NotFound): // it has expired since
+		return "", nil
+	case err == nil && !m.Time.Equal(head.Time):
+		return lacks + ". Another point has that number, so this data may come from a copy of the cluster", nil
 	}
-	return all, nil
+	return "", err
 }
 
-func (r *clusterRestore) describe(v metadata.Volume) string {
-	if r.o.Describe == nil {
-		return ""
+// withoutData decides about a volume that has no restore point. If it neither fails nor sets j.Skipped,
+// the volume is restored empty.
+func (r *clusterRestore) withoutData(v *catalog.Volume, j *ClusterVolume) error {
+	switch s := v.Summary(); {
+	case s.Excluded:
+		j.Skipped = "it was excluded from the backup (--backup off)"
+	case v.Deleted:
+		j.Skipped = "it was deleted, and the backup has no data of it"
+	case strings.HasSuffix(v.Name, metadata.UnfinishedName):
+		j.Skipped = "it was an unfinished restore"
+	case s.Empty:
+	case v.Record != nil && v.Record.Origin != nil:
+		o := v.Record.Origin
+		return block.Errorf(block.NotFound, "the backup has no data of it. It was created from volume %v as it was at %s", block.VolumeID(o.Volume), times.Exact(o.Time))
+	default:
+		return block.Errorf(block.NotFound, "it was written to, but the backup has no data of it")
 	}
-	return r.o.Describe(v)
+	return nil
+}
+
+// createEmpty creates a volume that was never written to.
+func (r *clusterRestore) createEmpty(ctx context.Context, v *catalog.Volume, from Backup, name string) (metadata.Volume, error) {
+	d := from.description
+	if d == nil { // the cluster has the volume
+		var err error
+		if d, err = describeStored(ctx, from.At, from.stored); err != nil {
+			return metadata.Volume{}, err
+		}
+	}
+	if d.record == nil || d.record.Keys > 0 && d.keys == nil {
+		return metadata.Volume{}, block.Errorf(block.NotFound, "it was empty, and the backup has lost its settings")
+	}
+	cr := &creation{Client: r.Client, name: name, quorumKnown: true, quorumGiven: r.o.Quorum != metadata.Quorum{}}
+	cr.spec = metadata.VolumeSpec{ID: r.idFrom(from.At, pack.Moment{}), Name: name, Geometry: block.Geometry{Size: d.record.Size, PGSize: d.record.GroupSize}}
+	d.apply(&cr.spec)
+	cr.spec.Quorum = cmp.Or(r.o.Quorum, cr.spec.Quorum)
+	if err := r.Inherit(ctx, &cr.spec, &metadata.Volume{ID: v.ID, Name: v.Name, Keys: d.keys}, nil, true); err != nil {
+		return metadata.Volume{}, err
+	}
+	if cr.spec.Keys != nil {
+		cr.spec.Keys.Origin = nil
+	}
+	created, err := cr.createVolume(ctx)
+	if err != nil {
+		return created, err
+	}
+	return r.restoreLimits(ctx, created, d)
 }

@@ -141,16 +141,12 @@ func (c *Client) Spec(ctx context.Context, name string, from Backup, at pack.Mom
 			spec.Access = &metadata.Access{All: source.Access.All, Clients: source.Access.Clients}
 		}
 	} else {
-		if spec.Access, err = StoredAccess(ctx, from.At); err != nil {
+		if from, err = c.withDescription(ctx, from); err != nil {
 			return spec, err
 		}
-		owner, err := from.At.Owner(ctx)
-		if err != nil {
-			return spec, err
-		}
-		spec.Owner = metadata.Owner(owner)
+		from.description.apply(&spec)
 	}
-	keys, gone := stored, !known || source.Deleting
+	keys, gone := from.description.newestKeys(stored), !known || source.Deleting
 	if !gone {
 		keys = source.Keys
 	}

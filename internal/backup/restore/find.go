@@ -21,12 +21,22 @@ type Backup struct {
 	At      view.Volume
 	Name    string
 	History *view.History // nil until it is opened
-	Deleted bool          // the cluster was asked, and no longer has the volume
+	Deleted bool          // the cluster was asked and does not have the volume, or the store says it was deleted
+
+	current       bool          // the store says that the volume has this name now
+	catalogDamage error         // the name was looked up without the newest catalog
+	stored        *storedVolume // nil until it is read
+	description   *description  // nil until it is read, and if the cluster has the volume
 }
 
-// Degraded returns an error if the history was read from an older manifest (K40). A command that
-// used the history does its work, and then fails with that error.
-func (b Backup) Degraded() error { return fallbackError(b.History.Fallback()) }
+// Degraded returns an error if an older manifest, catalog or record was used (K40). A command that
+// used the backup does its work, and then fails with that error.
+func (b Backup) Degraded() (err error) {
+	if b.History != nil {
+		err = fallbackError(b.History.Fallback())
+	}
+	return errors.Join(err, b.catalogDamage, b.description.outdatedError())
+}
 
 func fallbackError(f view.Fault) error {
 	if f.Err == nil {
@@ -74,6 +84,9 @@ func (c *Client) locate(ctx context.Context, nameOrID, snapshot string) (Backup,
 		if !errors.Is(err, block.NotFound) || id.String() == nameOrID {
 			return b, err
 		}
+	}
+	if b, found, err := c.inCatalog(ctx, nameOrID); found || err != nil {
+		return b, err
 	}
 	found, err := c.named(ctx, nameOrID)
 	if err != nil {
@@ -153,11 +166,13 @@ func (c *Client) locateID(ctx context.Context, id block.VolumeID) (Backup, error
 	return Backup{}, block.Errorf(block.NotFound, "%s has no volume %v. To see what it has, run: sextant backup list", c.Store, id)
 }
 
-// withCurrentName names a backup as the cluster does, if it knows the volume.
+// withCurrentName names a backup as the cluster does, or else as its record does.
 func (c *Client) withCurrentName(ctx context.Context, b Backup) (Backup, error) {
 	v, known, err := c.clusterVolume(ctx, b.At.ID)
 	if known {
 		b.Name, b.Deleted = v.Name, v.Deleting
+	} else if r, _ := readRecord(ctx, b.At); r != nil { // without it, the packs have a name
+		b.Name = r.Name
 	}
 	return b, err
 }
@@ -206,7 +221,7 @@ func (c *Client) named(ctx context.Context, name string) ([]Summary, error) {
 	}
 	switch {
 	case len(current) > 0:
-		return current, nil
+		return withoutSuperseded(current), nil
 	case len(all) == 0:
 		return nil, block.Errorf(block.NotFound, "%s has no backup of any volume", c.Store)
 	}

@@ -100,19 +100,6 @@ func (b Backup) Keys(ctx context.Context) (*metadata.Keys, error) {
 	return written, nil
 }
 
-// StoredAccess is who might use a volume of which a store has the backup; nil: everybody.
-func StoredAccess(ctx context.Context, of view.Volume) (*metadata.Access, error) {
-	a, err := of.Access(ctx)
-	if a == nil || err != nil {
-		return nil, err
-	}
-	access := &metadata.Access{All: a.All}
-	for _, x := range a.Clients {
-		access.Clients = append(access.Clients, metadata.Allowed(x))
-	}
-	return access, nil
-}
-
 // unlock returns the data keys of v, and the secrets that it tried.
 func (c *Client) unlock(ctx context.Context, v *metadata.Volume) (keys []block.DataKey, secrets []holder.Holder, err error) {
 	if c.Secrets != nil {

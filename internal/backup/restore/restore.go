@@ -38,6 +38,9 @@ func (c *Client) Restore(ctx context.Context, ref Ref, name string, o Options) (
 	if err != nil {
 		return Restored{}, err
 	}
+	if p.Backup, err = c.withDescription(ctx, p.Backup); err != nil {
+		return Restored{}, err
+	}
 	v, err := c.Create(ctx, p, name, o)
 	return Restored{v, p}, err
 }
@@ -62,7 +65,15 @@ func (c *Client) Clone(ctx context.Context, source, name string, o Options) (Res
 
 // Create creates the volume name from a resolved restore point.
 func (c *Client) Create(ctx context.Context, p Point, name string, o Options) (metadata.Volume, error) {
-	return c.create(ctx, p, name, metadata.Volume{}, o)
+	var err error
+	if p.Backup, err = c.withDescription(ctx, p.Backup); err != nil {
+		return metadata.Volume{}, err
+	}
+	v, err := c.create(ctx, p, name, metadata.Volume{}, o)
+	if err != nil {
+		return v, err
+	}
+	return c.restoreLimits(ctx, v, p.description)
 }
 
 func (c *Client) mustBeNew(ctx context.Context, name string) error {

@@ -115,5 +115,5 @@ func (c *Client) volumes(ctx context.Context) ([]Backup, error) {
 		v, known := current[at.ID]
 		all[i] = Backup{At: at, Name: v.Name, Deleted: c.Meta != nil && (!known || v.Deleting)}
 	}
-	return all, nil
+	return all, c.nameFromStore(ctx, all)
 }

@@ -1,0 +1,171 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// description has the settings of a volume that the cluster does not have (K34).
+type description struct {
+	record *catalog.Record // nil if the settings are unknown
+	access *metadata.Access
+	keys   *metadata.Keys // nil if only the packs have them, or the volume is not encrypted
+	// outdated says why newer settings exist that cannot be read. access then admits no client (K40).
+	outdated error
+}
+
+// withDescription adds the settings of a backup's volume, unless the cluster has the volume.
+func (c *Client) withDescription(ctx context.Context, b Backup) (Backup, error) {
+	if b.description != nil {
+		return b, nil
+	}
+	_, known, err := c.clusterVolume(ctx, b.At.ID)
+	if known || err != nil {
+		return b, err
+	}
+	if b.description, err = c.unpublished(ctx, b.At.ID); b.description != nil || err != nil {
+		return b, err
+	}
+	stored := b.stored
+	if stored == nil {
+		all, err := readCatalog(ctx, c.Store, b.At.Cluster)
+		if err != nil {
+			return b, err
+		}
+		stored = &storedVolume{Volume: catalog.Volume{ID: b.At.ID, Entry: all.entries[b.At.ID]}}
+		stored.Record, stored.recordErr = readRecord(ctx, b.At)
+	}
+	b.description, err = describeStored(ctx, b.At, stored)
+	return b, err
+}
+
+// unpublished returns the last settings of a volume that was deleted so recently that the store may
+// not have them yet (C12), or nil.
+func (c *Client) unpublished(ctx context.Context, id block.VolumeID) (*description, error) {
+	if c.Meta == nil {
+		return nil, nil
+	}
+	r, _, err := c.records().Record(ctx, id)
+	if errors.Is(err, block.NotFound) || errors.Is(err, block.Version) || err == nil && r.Published >= r.Revision {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	p, err := c.records().Publication(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(p.Changed, func(x record.Changed) bool { return x.Record.Volume == id })
+	switch {
+	case i < 0 && p.More:
+		return nil, block.Errorf(block.Unavailable, "the last settings of volume %s are not in the backup yet. Try again when 'sextant status' reports no problem with the backup", r.Name)
+	case i < 0 || p.Changed[i].Volume.Geometry.Size == 0:
+		return nil, nil
+	}
+	x := &p.Changed[i]
+	return &description{record: catalog.NewRecord(x), access: x.Volume.Access, keys: x.Volume.Keys}, nil
+}
+
+// readRecord returns nil without an error if the volume has no record.
+func readRecord(ctx context.Context, at view.Volume) (*catalog.Record, error) {
+	r, err := catalog.Describe(ctx, at)
+	if errors.Is(err, block.NotFound) {
+		return nil, nil
+	}
+	return r, err
+}
+
+// describeStored reads the access list and the keys, and checks them and the record for loss.
+func describeStored(ctx context.Context, at view.Volume, v *storedVolume) (*description, error) {
+	if v.recordErr != nil && !errors.Is(v.recordErr, block.Corrupt) {
+		return nil, v.recordErr
+	}
+	d, want := &description{outdated: v.recordErr}, catalog.Record{}
+	if v.Record != nil {
+		if want, d.outdated = *v.Record, v.Record.Fallback; want.Size > 0 {
+			d.record = v.Record
+		}
+	}
+	lost := func(what string) {
+		if d.outdated == nil {
+			d.outdated = block.Errorf(block.Corrupt, "the newest %s is missing or unreadable", what)
+		}
+	}
+	if v.Outdated() {
+		lost("record")
+	}
+	list, err := at.Access(ctx)
+	switch {
+	case err != nil && !view.Unreadable(err):
+		return nil, err
+	case err != nil || want.Access > 0 && (list == nil || list.Number < view.AccessNumber(want.Access)):
+		lost("access list")
+	case list != nil:
+		d.access = &metadata.Access{All: list.All, Clients: record.Map(list.Clients, func(x view.Allowed) metadata.Allowed { return metadata.Allowed(x) })}
+	}
+	if want.Keys > 0 {
+		wrapped, err := at.LastKeys(ctx)
+		if err != nil && !view.Unreadable(err) {
+			return nil, err
+		}
+		if d.keys, err = metadata.DecodeKeys(wrapped); err != nil || d.keys == nil || d.keys.Revision < want.Keys {
+			lost("list of key holders")
+		}
+	}
+	if d.outdated != nil {
+		d.access = &metadata.Access{}
+	}
+	return d, nil
+}
+
+// apply copies the settings to the spec of a new volume, whose size is set. d may be nil.
+func (d *description) apply(spec *metadata.VolumeSpec) {
+	if d == nil {
+		return
+	}
+	if d.access != nil {
+		spec.Access = &metadata.Access{All: d.access.All, Clients: d.access.Clients}
+	}
+	if r := d.record; r != nil {
+		spec.Quorum, spec.Owner = r.Quorum(), r.Owner
+		if r.MaxSize >= spec.Geometry.Size {
+			spec.MaxSize = r.MaxSize
+		}
+	}
+}
+
+// newestKeys returns the newer of d's keys and k. Both may be nil.
+func (d *description) newestKeys(k *metadata.Keys) *metadata.Keys {
+	if d != nil && d.keys != nil && (k == nil || d.keys.Revision > k.Revision) {
+		return d.keys
+	}
+	return k
+}
+
+// outdatedError returns the error with which a restore from outdated settings ends, or nil.
+func (d *description) outdatedError() error {
+	if d == nil || d.outdated == nil {
+		return nil
+	}
+	return block.Errorf(block.Corrupt, "the volume's settings in the backup are outdated (%v), so it admits no clients. Check its settings and key holders, then run: sextant volume allow", d.outdated)
+}
+
+// restoreLimits gives a new volume the limits of its source, which a VolumeSpec cannot carry. d may be nil.
+func (c *Client) restoreLimits(ctx context.Context, v metadata.Volume, d *description) (metadata.Volume, error) {
+	if d == nil || d.record == nil || d.record.IOPS == 0 && d.record.Bandwidth == 0 {
+		return v, nil
+	}
+	changed, err := c.Meta.ChangeVolume(ctx, v.ID.String(), metadata.VolumeChange{IOPS: &d.record.IOPS, Bandwidth: &d.record.Bandwidth})
+	if err != nil {
+		return v, block.Wrap(block.KindOf(err), err, "volume %s was restored, but not its limits (--iops %d --bandwidth %v)", v.Name, d.record.IOPS, d.record.Bandwidth)
+	}
+	return changed, nil
+}

@@ -1,0 +1,131 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/times"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// survey is everything that a store says about one cluster, short of its histories.
+type survey struct {
+	cluster    block.ClusterID
+	catalog    storedCatalog
+	volumes    []catalog.Volume
+	recordErrs map[block.VolumeID]error
+	hasPacks   bool
+	last       time.Time // of the newest restore point
+}
+
+// surveyCluster finds the volumes in the catalog, and those that only a listing shows (K34). A volume
+// whose packs are unreadable is included, and fails when it is restored.
+func (c *Client) surveyCluster(ctx context.Context, cluster block.ClusterID) (*survey, error) {
+	listed, err := readCatalog(ctx, c.Store, cluster)
+	if err != nil {
+		return nil, err
+	}
+	places, err := c.placesOf(ctx, cluster, listed)
+	if err != nil {
+		return nil, err
+	}
+	found, packs := make([]storedVolume, len(places)), make([]bool, len(places))
+	err = each(ctx, places, summariesAtOnce, func(i int) error {
+		at, v := places[i].At, &found[i]
+		v.ID, v.Entry = at.ID, listed.entries[at.ID]
+		v.Record, v.recordErr = readRecord(ctx, at)
+		s, err := view.Summarize(ctx, at)
+		v.PackName, v.First, v.Last, packs[i] = s.Name, s.First, s.Last, !errors.Is(err, block.NotFound)
+		if packs[i] && mutant.On(mutant.OneFaultStopsAll) {
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	s := &survey{cluster: cluster, catalog: listed, recordErrs: map[block.VolumeID]error{}, hasPacks: slices.Contains(packs, true)}
+	for i, v := range found {
+		if packs[i] || v.Entry != nil || v.Record != nil || v.recordErr != nil {
+			s.volumes, s.recordErrs[v.ID] = append(s.volumes, v.Volume), v.recordErr
+		}
+		if v.Last.After(s.last) {
+			s.last = v.Last
+		}
+	}
+	return s, nil
+}
+
+func (c *Client) placesOf(ctx context.Context, cluster block.ClusterID, listed storedCatalog) ([]Backup, error) {
+	dirs, err := objstore.Dirs(ctx, c.Store, cluster.String()+"/")
+	if err != nil {
+		return nil, err
+	}
+	for id := range listed.entries {
+		dirs = append(dirs, id.String())
+	}
+	slices.Sort(dirs)
+	var places []Backup
+	for _, dir := range slices.Compact(dirs) {
+		if id, err := block.ParseVolumeID(dir); err == nil && !id.IsZero() && id.String() == dir {
+			places = append(places, Backup{At: view.Volume{Store: c.Store, Cluster: cluster, ID: id}})
+		}
+	}
+	return places, nil
+}
+
+// chooseCluster surveys the cluster with the ID want, or else the store's only one. A cluster that has
+// stored no data, such as the new one, does not count beside one that has.
+func (c *Client) chooseCluster(ctx context.Context, want string) (*survey, error) {
+	clusters, err := c.clusters(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var all []*survey
+	for _, id := range clusters {
+		if want != "" && id.String() != want {
+			continue
+		}
+		s, err := c.surveyCluster(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		if len(s.volumes) > 0 {
+			all = append(all, s)
+		}
+	}
+	if slices.ContainsFunc(all, func(s *survey) bool { return s.hasPacks }) {
+		all = slices.DeleteFunc(all, func(s *survey) bool { return !s.hasPacks })
+	}
+	var shown []string
+	switch {
+	case len(all) == 1:
+		return all[0], nil
+	case len(all) > 1:
+		slices.SortStableFunc(all, func(a, b *survey) int { return b.last.Compare(a.last) })
+		for _, s := range all {
+			shown = append(shown, s.String())
+		}
+		return nil, usagef("%s has backups of several clusters: choose with --cluster one of %s", c.Store, strings.Join(shown, "; "))
+	case want != "" && len(clusters) > 0:
+		for _, id := range clusters {
+			shown = append(shown, id.String())
+		}
+		return nil, usagef("%s has no backup of cluster %s; it has %s", c.Store, want, strings.Join(shown, ", "))
+	}
+	return nil, block.Errorf(block.NotFound, "%s has no backup of any volume", c.Store)
+}
+
+func (s *survey) String() string {
+	if s.last.IsZero() {
+		return s.cluster.String() + ", with no restore point"
+	}
+	return s.cluster.String() + ", written last at " + times.Format(s.last)
+}
