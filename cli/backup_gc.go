@@ -36,8 +36,8 @@ type agingJSON struct {
 
 func gcCommand() *cli.Command {
 	return &cli.Command{
-		Name: "gc", Usage: "show what goes from the store, and delete the backups of deleted volumes that are too old",
-		Description: "Gateways do so by themselves, once a day, and with each merge of a volume that they have.",
+		Name: "gc", Usage: "expire old restore points and the backups of deleted volumes now",
+		Description: "Gateways do this by themselves. An attached volume is left to its gateway.",
 		Flags:       adminFlags(boolFlag("dry-run", "delete nothing")), Action: adminFor(nil, ageBackups),
 	}
 }

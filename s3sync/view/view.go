@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
@@ -112,7 +113,10 @@ func (v *View) Group(g block.PGIndex, visit func(first block.Index, data []byte)
 	err := v.find(g, (*file).tableAhead, func(t *table, wants []pack.Want) {
 		j := bulk.Job{Object: t.file.object, Pack: t.pack, Table: t.Table, Wants: wants}
 		if v.gap != nil {
-			j.Damaged = func(w pack.Want, why error) error { v.gap(Gap{g, t.first(w), w.Count, why}); return nil }
+			j.Damaged = func(w pack.Want, why error) error {
+				v.gap(Gap{g, t.first(w), w.Count, objectError{why, t.file.object.Key(), false}})
+				return nil
+			}
 		}
 		j.Visit = func(w pack.Want, data []byte) error {
 			if len(t.pack.Keys) > 0 || len(v.opener.newest) > 0 || len(t.Runs[w.Run].Seals) > 0 {
@@ -143,6 +147,18 @@ type Gap struct {
 	Count block.Count
 	Err   error
 }
+
+// objectError is the cause of a Gap. It says which object is at fault, so that a reader can report it (K38).
+type objectError struct {
+	error
+	key   objstore.Key
+	table bool
+}
+
+func (e objectError) Unwrap() error { return e.error }
+
+// Object returns the object's key, and whether its table is unreadable rather than only some data.
+func (e objectError) Object() (key objstore.Key, table bool) { return e.key, e.table }
 
 // Despite returns a view that skips unreadable blocks and reports them to gap, possibly from several
 // goroutines.
@@ -207,7 +223,7 @@ func (v *View) findNew(g block.PGIndex, known *bits, read tableReader, visit fun
 		for i, f := range some {
 			tasks.Go(func() (err error) {
 				if all[i], err = f.table(g, read); v.gap != nil && Unreadable(err) {
-					bad[i], err = err, nil
+					bad[i], err = objectError{err, f.object.Key(), true}, nil
 				}
 				return err
 			})

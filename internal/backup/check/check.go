@@ -67,6 +67,22 @@ func (c *Checker) Volume(ctx context.Context, s objstore.Store, id block.VolumeI
 	return r, err
 }
 
+// Verified records that the caller has just read all data of a backup and found it intact. Unlike
+// Volume it does not wait for suspected faults: if there are any, it records nothing.
+func (c *Checker) Verified(ctx context.Context, s objstore.Store, id block.VolumeID) (err error) {
+	for range staleTries {
+		var x *inspection
+		if x, err = c.inspect(ctx, s, id); err != nil || len(x.faults) > 0 || x.foreign != (record.Pack{}) {
+			return err
+		}
+		x.found.Content = true
+		if _, err = c.records.Checked(ctx, x.record, x.found); !errors.Is(err, block.Stale) {
+			break
+		}
+	}
+	return err
+}
+
 // read returns a volume's record and its place in the store.
 func (c *Checker) read(ctx context.Context, s objstore.Store, id block.VolumeID) (record.Record, view.Volume, error) {
 	r, cluster, err := c.records.Record(ctx, id)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
@@ -27,9 +28,10 @@ type Image struct {
 	// Data is how many of its bytes the store has. The others are zeroes.
 	Data block.ByteCount
 
-	view *view.View
-	mu   sync.Mutex
-	gaps []view.Gap
+	client *Client
+	view   *view.View
+	mu     sync.Mutex
+	gaps   []view.Gap
 }
 
 // LostRange is a part of an image that the store has lost.
@@ -48,7 +50,7 @@ func (c *Client) Image(ctx context.Context, ref Ref) (*Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	im := &Image{Point: p}
+	im := &Image{Point: p, client: c}
 	im.view = v.Despite(im.noteGap)
 	im.Data, err = im.view.Bytes()
 	im.gaps = nil // reading finds them again
@@ -71,21 +73,22 @@ func (im *Image) Write(ctx context.Context, w io.WriterAt, progress func(block.B
 	if err != nil {
 		return nil, err
 	}
-	tasks, ctx := errgroup.WithContext(ctx)
+	tasks, running := errgroup.WithContext(ctx)
 	tasks.SetLimit(exportGroups)
 	for _, g := range groups {
 		tasks.Go(func() error {
-			if err := ctx.Err(); err != nil {
+			if err := running.Err(); err != nil {
 				return err
 			}
 			return im.view.Group(g, func(first block.Index, data []byte) error {
 				progress(block.ByteCount(len(data)))
 				_, err := w.WriteAt(data, int64(im.offset(g, first)))
-				return cmp.Or(err, ctx.Err())
+				return cmp.Or(err, running.Err())
 			})
 		})
 	}
 	err = tasks.Wait()
+	im.client.report(ctx, im.faults())
 	return im.lost(), err
 }
 
@@ -159,6 +162,29 @@ func (im *Image) lost() (all []LostRange) {
 			continue
 		}
 		all = append(all, r)
+	}
+	return all
+}
+
+// faults returns the gaps by object.
+func (im *Image) faults() (all []view.Fault) {
+	index, tables := map[objstore.Key]int{}, map[objstore.Key]bool{}
+	for _, g := range im.gaps {
+		var cause interface {
+			Object() (key objstore.Key, table bool)
+		}
+		if !errors.As(g.Err, &cause) {
+			continue
+		}
+		key, table := cause.Object()
+		if _, known := index[key]; !known {
+			index[key], all = len(all), append(all, view.Fault{Key: key, Err: g.Err})
+		}
+		f := &all[index[key]]
+		f.Blocks = append(f.Blocks, g)
+		if tables[key] = tables[key] || table; tables[key] {
+			f.Blocks = nil // only a reset repairs a table (K39)
+		}
 	}
 	return all
 }

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/compact"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/keep"
@@ -25,10 +28,12 @@ type Aging struct {
 	Forgotten int  // restore points that the next compactions drop
 	Deleted   bool // the volume no longer exists
 	Whole     bool // the whole backup has expired
+
+	due bool // a compaction would drop or delete something
 }
 
-// GC reports what has expired in the cluster's backups, and deletes the expired backups of deleted
-// volumes unless dryRun is set. The zero policy is the default. The error may be Failures.
+// GC reports what has expired in the cluster's backups. Unless dryRun is set, it also compacts those
+// of detached volumes, and deletes the expired ones of deleted volumes. The zero policy is the default. The error may be Failures.
 func (c *Client) GC(ctx context.Context, policy keep.Policy, dryRun bool) ([]Aging, error) {
 	info, err := c.Meta.ClusterInfo(ctx)
 	if err != nil {
@@ -50,6 +55,13 @@ func (c *Client) GC(ctx context.Context, policy keep.Policy, dryRun bool) ([]Agi
 	}
 	all, now := make([]Aging, len(volumes)), c.Clock.Now()
 	var failed Failures
+	state, err := c.clusterState(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := owner.Refusal(state); err != nil {
+		c.warn("nothing expires: %v", err)
+	}
 	err = each(ctx, volumes, historiesAtOnce, func(i int) (err error) {
 		all[i], err = c.aging(ctx, volumes[i], !exist[volumes[i].At.ID], policy, now)
 		volumes[i].Name = cmp.Or(all[i].Volume, volumes[i].Name)
@@ -61,6 +73,9 @@ func (c *Client) GC(ctx context.Context, policy keep.Policy, dryRun bool) ([]Agi
 	var u *uses
 	for i, b := range volumes {
 		if !all[i].Whole {
+			if err := c.expire(ctx, b, &all[i], policy, dryRun); err != nil {
+				failed = append(failed, Failure{b.At.ID, b.Name, err})
+			}
 			continue
 		}
 		if u == nil {
@@ -80,6 +95,24 @@ func (c *Client) GC(ctx context.Context, policy keep.Policy, dryRun bool) ([]Agi
 		return all, failed
 	}
 	return all, nil
+}
+
+// expire runs a compaction that is due, and updates a. It leaves an attached volume to its gateway.
+func (c *Client) expire(ctx context.Context, b Backup, a *Aging, policy keep.Policy, dryRun bool) error {
+	if dryRun || !a.due {
+		return nil
+	}
+	records := c.records()
+	env := compact.Env{Records: records, Confirm: owner.NewGate(records, c.Clock).Confirm, Store: c.Store, Logger: slog.New(slog.DiscardHandler)}
+	err := compact.Detached(ctx, env, b.At.ID, record.Writer(c.random()|1))
+	if errors.Is(err, block.Held) || errors.Is(err, block.Behind) || errors.Is(err, block.Fenced) {
+		return nil
+	}
+	if err == nil {
+		*a, err = c.aging(ctx, b, a.Deleted, policy, c.Clock.Now())
+		a.Whole = false // nothing was deleted as a whole
+	}
+	return err
 }
 
 // aging reads what has expired of one backup. It returns the zero Aging if the volume has no packs.
@@ -125,6 +158,7 @@ func (c *Client) aging(ctx context.Context, b Backup, deleted bool, policy keep.
 	if err = cmp.Or(err, b.Degraded()); err != nil { // a fallback never justifies a deletion (K40)
 		return a, err
 	}
+	a.due = r != nil && (a.Forgotten > 0 || a.Until != nil && now.After(*a.Until) || !r.CompactAt.IsZero() && now.After(r.CompactAt))
 	switch {
 	case r != nil && r.Deletion != record.NotDeleting:
 		a.Whole = true

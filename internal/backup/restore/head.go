@@ -16,8 +16,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// commitWithin is how long a command waits for a gateway to commit a point that the store already has.
-const commitWithin = 12 * time.Second
+// advanceTries bounds how often a command tries to advance a head that others keep moving.
+const advanceTries = 5
 
 func (c *Client) records() *client.Client { return client.New(c.Meta) }
 
@@ -143,30 +143,18 @@ func (c *Client) commit(ctx context.Context, p Point) (*tracked, error) {
 	if mutant.On(mutant.PinBeyondHead) {
 		return nil, nil
 	}
-	waiting, cancel := c.withTimeout(ctx, commitWithin)
-	defer cancel()
-	for {
-		var advanced record.Record
-		if advanced, err = c.advance(waiting, p); err == nil {
-			r.Record = advanced
+	for range advanceTries {
+		if r.Record, err = c.advance(ctx, p); !errors.Is(err, block.Stale) {
+			break
 		}
-		switch {
-		case ctx.Err() != nil:
-			return r, ctx.Err()
-		case err == nil && r.covers(p.Moment):
-			return r, nil
-		case (errors.Is(err, block.Stale) || errors.Is(err, block.Closed)) && c.sleep(waiting, 10*pollInterval) == nil:
-			continue
-		case waiting.Err() != nil:
-			err = errors.New("its gateway has not confirmed it in time")
-		case err == nil:
-			err = errors.New("a gateway that has since lost the volume stored it")
-		}
-		return r, block.Errorf(block.Behind, "the restore point of volume %s at %s is not committed: %v", p.Name, times.Format(p.Time()), err)
 	}
+	if errors.Is(err, block.Stale) || errors.Is(err, block.Invalid) || err == nil && !r.covers(p.Moment) {
+		err = block.Errorf(block.Behind, "the restore point of volume %s at %s is not committed: a gateway stored it after it had lost the volume, and the next one will replace it", p.Name, times.Format(p.Time()))
+	}
+	return r, err
 }
 
-// advance makes one attempt to advance the head to p. Error kinds: Stale and Closed: try again.
+// advance makes one attempt to advance the head to p. It needs no opening and no key.
 func (c *Client) advance(ctx context.Context, p Point) (record.Record, error) {
 	r, err := c.records().Sync(ctx, p.At.ID)
 	if err != nil || p.Moment.Number <= r.Head.Point.Number {
@@ -176,15 +164,7 @@ func (c *Client) advance(ctx context.Context, p Point) (record.Record, error) {
 	if err != nil || r.Judge(end.Pack) != record.Followable {
 		return r, err
 	}
-	advanced, err := c.records().Advance(ctx, r, end)
-	if !errors.Is(err, block.Held) {
-		return advanced, err
-	}
-	if _, err := c.Meta.TakeMoment(ctx, p.At.ID); err != nil { // a session commits its head before it answers
-		return r, err
-	}
-	r, _, err = c.records().Record(ctx, p.At.ID)
-	return r, err
+	return c.records().Advance(ctx, r, end)
 }
 
 // storedEnd returns the last pack of the stored history, with the newest complete point in its log.

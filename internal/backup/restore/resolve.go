@@ -58,7 +58,13 @@ func (c *Client) Resolve(ctx context.Context, ref Ref) (Point, error) {
 	if b, err = c.openLocated(ctx, b); err != nil {
 		return Point{}, err
 	}
+	c.reportUnreadable(ctx, b)
 	return c.PointAt(ctx, b, ref)
+}
+
+// reportUnreadable reports the objects that were found unreadable when a history was opened.
+func (c *Client) reportUnreadable(ctx context.Context, b Backup) {
+	c.report(ctx, slices.DeleteFunc([]view.Fault{b.History.Lost(), b.History.Fallback()}, func(f view.Fault) bool { return f.Err == nil }))
 }
 
 // resolveSnapshot resolves ref.Snapshot. found is false if there is none and ref has a time instead.
@@ -79,6 +85,7 @@ func (c *Client) resolveSnapshot(ctx context.Context, b Backup, ref Ref) (p Poin
 	if of, err = c.Open(ctx, of); err != nil {
 		return p, true, err
 	}
+	c.reportUnreadable(ctx, of)
 	p, err = c.exact(of, n.Moment, n.Time, 0)
 	return p, true, err
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/check"
+	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -95,13 +97,51 @@ func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress)
 	if f := b.History.Fallback(); f.Err != nil {
 		v.Faults = append(v.Faults, f)
 	}
+	if f := missingHead(b, r); f.Err != nil {
+		v.Faults = append(v.Faults, f)
+	}
 	slices.SortStableFunc(v.Faults, func(a, b view.Fault) int { return cmp.Compare(a.Key, b.Key) })
 	v.Faults = slices.CompactFunc(v.Faults, func(a, b view.Fault) bool { return a.Key == b.Key })
 	if damaged != nil {
 		v.Snapshots = append(v.Snapshots, SnapshotFault{snapshotKey(b.At, ""), damaged})
 	}
-	err = c.verifySnapshots(ctx, &v, withPinned(names, r))
-	return v, err
+	if err := c.verifySnapshots(ctx, &v, withPinned(names, r)); err != nil {
+		return v, err
+	}
+	c.report(ctx, v.Faults)
+	if r != nil && len(v.Faults) == 0 {
+		if err := check.New(c.records(), c.Clock).Verified(ctx, c.Store, b.At.ID); err != nil {
+			c.warn("the verification could not be recorded in the cluster: %v", err)
+		}
+	}
+	return v, nil
+}
+
+// missingHead returns a fault if the history ends before the committed head, although nothing in the
+// store shows a loss. r was read before the history, and may be nil.
+func missingHead(b Backup, r *tracked) view.Fault {
+	if r == nil || r.OwesAdoption() || b.History.Lost().Err != nil {
+		return view.Fault{}
+	}
+	head := r.Head.Point
+	last, err := b.History.Last()
+	if err != nil && !errors.Is(err, view.ErrNone) || last.Number >= head.Number {
+		return view.Fault{}
+	}
+	return view.Fault{
+		Key: client.NameOf(r.Head.Pack).Key(b.At.Cluster, b.At.ID, pack.Log),
+		Err: block.Errorf(block.NotFound, "the backup was stored up to %s, but this pack or one before it is gone", times.Format(head.Time)),
+	}
+}
+
+// report passes faults to the cluster, which then has the backup repaired from the volume (K38).
+func (c *Client) report(ctx context.Context, faults []view.Fault) {
+	if c.Meta == nil {
+		return
+	}
+	if err := check.Report(ctx, c.records(), c.Store, faults); err != nil {
+		c.warn("the damage could not be reported to the cluster, which will find it in a later check: %v", err)
+	}
 }
 
 func snapshotKey(v view.Volume, name string) objstore.Key {
