@@ -21,7 +21,10 @@ func newDoze() doze { return doze{call: make(chan struct{}, 1)} }
 // wake is called by whoever has made something to look at.
 func (d *doze) wake() {
 	if d.asleep.Load() && d.asleep.CompareAndSwap(true, false) {
-		d.call <- struct{}{}
+		select {
+		case d.call <- struct{}{}:
+		default: // an earlier sleeper left without taking its call
+		}
 	}
 }
 

@@ -81,6 +81,9 @@ func (t *Tap) ForgetOrigin(ctx context.Context) error {
 
 // Oldest tells of which epoch the oldest moment of the backup is: so data keys may go.
 func (t *Tap) Oldest(ctx context.Context, epoch block.VolumeEpoch) error {
+	if epoch == 0 { // a clone's first restore point precedes every key change, so no key can go
+		return nil
+	}
 	return t.v.cfg.Metadata.OldestMoment(ctx, t.v.info.ID, t.v.epoch, epoch)
 }
 

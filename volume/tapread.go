@@ -176,17 +176,23 @@ type readBack chan error
 
 func (r readBack) pieceDone(_ *outbox, err error) { r <- err }
 
-// Read reads blocks of a group, readBytes at most, and tells at which read-point. Error kinds:
-// those of a client's read.
+// Read reads up to block.MaxRecordBlocks of a group, and returns the read point. A group that is
+// not placed is read from the origin, at read point 0. Error kinds: those of a client's read;
+// Unavailable if there is neither a group nor an origin.
 func (t *Tap) Read(i block.PGIndex, first block.Index, data []byte) (at block.LSN, err error) {
+	l := t.v.lower()
 	g := t.v.group(i)
-	if g == nil {
-		return 0, block.Errorf(block.NotFound, "volume %s has no group %v", t.v.info.Name, i)
-	}
 	done := make(readBack, 1)
+	if g == nil {
+		if l == nil {
+			return 0, block.Errorf(block.Unavailable, "volume %s has no group %v", t.v.info.Name, i)
+		}
+		l.read(i, first, data, done.pieceDone)
+		return 0, <-done
+	}
 	o := &readOp{g: g, owner: done, block: first, count: block.Count(len(data) / block.Size), dst: data, began: t.v.now()}
 	o.point = &at
-	if l := t.v.lower(); l != nil {
+	if l != nil {
 		l.complete(o)
 	}
 	var b outbox
