@@ -40,9 +40,10 @@ func (j *Journal) Bytes() block.ByteCount { return j.bytes + j.draft.bytes }
 // Moment ends a moment: everything has been taken that was committed, and nothing that was
 // issued after lsn. now is the gateway's clock when that was the last record.
 func (j *Journal) Moment(now time.Duration, wall time.Time, lsn block.LSN, size block.ByteCount) pack.Moment {
-	m := pack.Moment{Number: j.moment.Number + 1, Time: wall, LSN: lsn, Size: size, Origin: j.origin, Lacks: j.lacks}
-	if least := j.moment.Time.Add(time.Millisecond); m.Time.Before(least) { // K5
-		m.Time = least
+	m := pack.Moment{Number: j.moment.Number + 1, Time: wall.Round(0), LSN: lsn, Size: size, Origin: j.origin, Lacks: j.lacks}
+	// K5. Round(0) has dropped the monotonic reading, which would hide a step of the wall clock.
+	if least := j.moment.Time.Add(time.Millisecond); m.Time.Before(least) {
+		m.Time, m.Clock = least, m.Time
 	}
 	if len(j.unready) > 0 {
 		m.Unreachable = j.Unready()
@@ -62,7 +63,7 @@ func (j *Journal) Moment(now time.Duration, wall time.Time, lsn block.LSN, size 
 	}
 	j.touched = map[block.PGIndex]bool{}
 	d.moments, d.cuts = append(d.moments, m), append(d.cuts, now)
-	d.bytes += j.bytes
+	d.bytes += j.bytes + momentBytes + 4*block.ByteCount(len(m.Unreachable))
 	j.changes, j.bytes = map[block.PGIndex][]Change{}, 0
 	j.moment, j.owing = m, m.Lacks != ""
 	return m
@@ -84,7 +85,7 @@ func (j *Journal) Pack(sent time.Duration) (pack.Info, []Part) {
 	i := pack.Info{
 		Cluster: j.cfg.Cluster, Volume: j.cfg.Volume, GroupSize: j.cfg.GroupSize, Moments: d.moments,
 		Name: pack.Name{Epoch: j.cfg.Epoch, Number: j.packs, Writer: j.cfg.Writer}, Follows: j.follows,
-		AllPositions: j.packs%positionsEvery == 1,
+		AllPositions: j.packs%positionsEvery == 1 || j.follows == j.cfg.Follows,
 	}
 	for k := range i.Moments {
 		if d.cuts[k] >= sent && i.Moments[k].Lacks == "" && !mutant.On(mutant.MomentUnconfirmed) {

@@ -77,7 +77,9 @@ func New(cfg Config) *Journal {
 	}
 	for _, p := range cfg.Positions {
 		j.groups[p.Group] = &group{at: p.LSN, whole: p.Whole, cut: p}
-		j.unready[p.Group] = true
+		if p.LSN != 0 || p.Whole != 0 { // else the packs have no data of it
+			j.unready[p.Group] = true
+		}
 	}
 	return j
 }
@@ -90,8 +92,19 @@ func (j *Journal) Below(o *pack.Origin, lacks string) { j.origin, j.lacks = o, l
 func (j *Journal) Placed(g block.PGIndex) {
 	if j.groups[g] == nil {
 		j.groups[g] = &group{cut: pack.Position{Group: g}}
+	}
+	if j.groups[g].state == Unopened {
 		j.unready[g] = true
 	}
+}
+
+// Unplaced reports that the volume does not have a group that the packs have, and that Read has
+// overwritten all of it. The group starts from its first record if it is placed later.
+func (j *Journal) Unplaced(g block.PGIndex) {
+	x := j.groups[g]
+	x.at, x.whole = 0, 0
+	j.touched[g] = true
+	delete(j.unready, g)
 }
 
 // Opened tells where the gateway has found the end of a group's log: what it writes itself
@@ -185,12 +198,19 @@ func (j *Journal) Skip(g block.PGIndex, to block.LSN) {
 	j.judge(g)
 }
 
+// The memory that a change and a restore point take besides data. It counts towards K6's bound,
+// which trims and idle seconds would otherwise escape.
+const (
+	changeBytes = 128
+	momentBytes = 256
+)
+
 func (j *Journal) add(g block.PGIndex, changes []Change) {
 	if len(changes) == 0 {
 		return
 	}
 	j.changes[g] = append(j.changes[g], changes...)
 	for i := range changes {
-		j.bytes += block.ByteCount(len(changes[i].Data))
+		j.bytes += changeBytes + block.ByteCount(len(changes[i].Data))
 	}
 }
