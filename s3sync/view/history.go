@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -43,6 +44,8 @@ type layer struct {
 	moments []pack.Moment // includes incomplete ones
 	groups  block.ByteCount
 	files   []*file
+	// digest and follows are those of a log pack and of its predecessor.
+	digest, follows pack.Digest
 }
 
 // file is a pack of a layer. It is opened when it is needed.
@@ -147,6 +150,9 @@ func (h *History) openLayers() error {
 	}
 	_ = tasks.Wait() // the errors are in errs
 	for i, err := range errs {
+		if err == nil {
+			err = h.checkLink(i)
+		}
 		if Unreadable(err) {
 			h.lost, h.layers = Fault{Key: h.layers[i].files[0].object.Key(), Err: err}, h.layers[:i]
 			break
@@ -165,6 +171,24 @@ func (h *History) openLayers() error {
 	return err
 }
 
+// checkLink checks that a log pack names the digest of the pack before it (K31).
+func (h *History) checkLink(i int) error {
+	l := h.layers[i]
+	if l.run != nil {
+		return nil
+	}
+	var previous pack.Digest
+	if i > 0 && h.layers[i-1].run == nil {
+		previous = h.layers[i-1].digest
+	} else if h.manifest != nil {
+		previous = h.manifest.LogDigest
+	}
+	if !chain.Linked(previous, l.follows) {
+		return block.Errorf(block.Corrupt, "pack %v follows a different pack than the one stored under that name", l.files[0].Name)
+	}
+	return nil
+}
+
 func (h *History) openLayer(l *layer) (err error) {
 	f := l.files[0]
 	if !f.full {
@@ -178,6 +202,7 @@ func (h *History) openLayer(l *layer) (err error) {
 		return err
 	}
 	l.moments, l.loaded, l.groups = p.Moments, true, p.GroupSize
+	l.digest, l.follows = p.Digest, p.FollowsDigest
 	for _, m := range p.Moments {
 		l.points.Add(m)
 	}

@@ -3,10 +3,8 @@ package view
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -63,6 +61,16 @@ func (l *listing) next(ctx context.Context, n int) error {
 	return nil
 }
 
+// downTo continues the listing until it has every pack that is newer than base.
+func (l *listing) downTo(ctx context.Context, base pack.Name) error {
+	for !l.done && (len(l.found) == 0 || newer(l.found[len(l.found)-1].Name, base)) {
+		if err := l.next(ctx, objstore.MaxListed); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Open opens a pack. It is read with ctx, later, too.
 func (v Volume) Open(ctx context.Context, r *pack.Reader, f pack.Folder, l Listed) (*pack.Pack, error) {
 	key := l.Name.Key(v.Cluster, v.ID, f)
@@ -70,113 +78,6 @@ func (v Volume) Open(ctx context.Context, r *pack.Reader, f pack.Folder, l Liste
 		return v.Store.Get(ctx, key, offset, length)
 	})
 	return v.checked(f, l.Name, p, err)
-}
-
-// source is a gateway, for as long as it had the volume.
-type source struct {
-	epoch  block.VolumeEpoch
-	writer pack.Writer
-}
-
-func sourceOf(n pack.Name) source { return source{n.Epoch, n.Writer} }
-
-// flying is how many packs of a gateway may be on their way when it ends (K8): so many can be there behind
-// one that never came.
-const flying = 4
-
-// reached is what counts of the packs that are there.
-type reached struct {
-	log []Listed // the oldest first
-	// lost is a pack that was there once, for others build on it; the zero Name: none is missed. What
-	// was written after the log is lost to the backup.
-	lost pack.Name
-}
-
-// reach finds the packs that count among those that are there, newest first. base is the last one that was
-// merged: what is behind it counts, and it alone may be gone. follows reads which pack the first one of an
-// epoch follows. If one is gone, or cannot be read, the history ends before it.
-func reach(all []Listed, base pack.Name, follows func(Listed) (pack.Name, error)) (r reached, err error) {
-	there := map[source][]Listed{} // by number, rising, without a hole
-	behind := map[source]int{}     // so many lie behind the first hole
-	first := func(s source) pack.Number {
-		if s == sourceOf(base) {
-			return base.Number + 1
-		}
-		return 1
-	}
-	for _, l := range slices.Backward(all) {
-		s := sourceOf(l.Name)
-		switch next := first(s) + pack.Number(len(there[s])); {
-		case l.Name.Number == next:
-			there[s] = append(there[s], l)
-		case l.Name.Number > next:
-			behind[s]++
-		}
-	}
-	lose := func(n pack.Name) {
-		if r.lost == (pack.Name{}) {
-			r.lost = n
-		}
-	}
-	tried := map[source]bool{}
-	for _, l := range all {
-		s := sourceOf(l.Name)
-		if base != (pack.Name{}) && (l.Name.Epoch < base.Epoch || l.Name.Epoch == base.Epoch && s != sourceOf(base)) {
-			break // all of it was merged, or does not count
-		}
-		if tried[s] {
-			continue
-		}
-		tried[s] = true
-		if behind[s] > flying {
-			lose(pack.Name{Epoch: s.epoch, Writer: s.writer, Number: first(s) + pack.Number(len(there[s]))})
-		}
-		if len(there[s]) == 0 {
-			continue // its epoch's first pack never came
-		}
-		var gone pack.Name
-		if r.log, gone, err = back(there, s, base, first, follows); err != nil || gone == (pack.Name{}) {
-			return r, err
-		}
-		lose(gone)
-	}
-	r.log = nil
-	return r, nil
-}
-
-// back goes from the newest packs of a source back to base; gone is one that is missed on the way.
-func back(there map[source][]Listed, s source, base pack.Name, first func(source) pack.Number, follows func(Listed) (pack.Name, error)) (chain []Listed, gone pack.Name, err error) {
-	chain = slices.Clone(there[s])
-	slices.Reverse(chain)
-	for s != sourceOf(base) {
-		oldest := chain[len(chain)-1]
-		before, err := follows(oldest)
-		if Unreadable(err) {
-			return nil, oldest.Name, nil
-		}
-		if err != nil {
-			return nil, gone, err
-		}
-		if before == base {
-			break
-		}
-		if before.Epoch >= s.epoch {
-			return nil, gone, block.Errorf(block.Corrupt, "a pack of epoch %d says that it follows pack %v", s.epoch, before)
-		}
-		s = sourceOf(before)
-		n := int(before.Number) - int(first(s)) + 1
-		if n < 0 || n > len(there[s]) {
-			return nil, pack.Name{Epoch: s.epoch, Writer: s.writer, Number: first(s) + pack.Number(len(there[s]))}, nil
-		}
-		if mutant.On(mutant.DeposedCounts) {
-			n = len(there[s])
-		}
-		for _, l := range slices.Backward(there[s][:n]) {
-			chain = append(chain, l)
-		}
-	}
-	slices.Reverse(chain)
-	return chain, gone, nil
 }
 
 // Unreadable reports whether an object is gone or damaged: asking again does not help.

@@ -43,8 +43,8 @@ func (p *Packs) find(ctx context.Context, v Volume) (s State, err error) {
 	if err := p.findLog(ctx, &s, &log); err != nil {
 		return State{}, err
 	}
-	if s.Manifest != nil && (len(s.Log) == 0 || s.Lost != pack.Name{}) {
-		// The newest pack is never compacted, so the listing may be older than the manifest.
+	if s.Manifest != nil && len(s.Log) == 0 || s.Lost != (pack.Name{}) {
+		// The listing may be older than the manifest, or may have missed a pack as it arrived.
 		log = listing{volume: v, folder: pack.Log}
 		if err := p.findLog(ctx, &s, &log); err != nil {
 			return State{}, err
@@ -66,21 +66,10 @@ func (s *State) base() pack.Name {
 // findLog continues a listing down to the last compacted pack, and sets s.Log and s.Lost. It does not
 // page through the older packs that wait for deletion, of which a busy volume has 17,280.
 func (p *Packs) findLog(ctx context.Context, s *State, log *listing) error {
-	v, base := log.volume, s.base()
-	for !log.done && (len(log.found) == 0 || newer(log.found[len(log.found)-1].Name, base)) {
-		if err := log.next(ctx, objstore.MaxListed); err != nil {
-			return err
-		}
+	if err := log.downTo(ctx, s.base()); err != nil {
+		return err
 	}
-	follows := func(l Listed) (pack.Name, error) {
-		first, err := p.open(ctx, v, pack.Log, l)
-		if err != nil {
-			return pack.Name{}, err
-		}
-		return first.Follows, nil
-	}
-	p.openFirst(ctx, v, log.found, base)
-	found, err := reach(log.found, base, follows)
+	found, err := p.reach(ctx, log.volume, log.found, s.base())
 	s.Log, s.Lost = found.log, found.lost
 	return err
 }

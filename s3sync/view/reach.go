@@ -1,0 +1,147 @@
+package view
+
+import (
+	"context"
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/backup/chain"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+// source identifies the packs of one session.
+type source struct {
+	epoch  block.VolumeEpoch
+	writer pack.Writer
+}
+
+func sourceOf(n pack.Name) source { return source{n.Epoch, n.Writer} }
+
+// flying is how many packs a gateway may have in flight (K8). That many can be stored after one
+// that never arrived.
+const flying = 4
+
+// reached is the part of a listing that belongs to the history.
+type reached struct {
+	log []Listed // oldest first
+	// lost is a missing or damaged pack that later ones depend on, or zero. Everything written
+	// after log is then unreachable.
+	lost pack.Name
+}
+
+// walker follows the links between listed log packs (K9).
+type walker struct {
+	base   pack.Name
+	open   func(Listed) (*pack.Pack, error)
+	intact map[source][]Listed // each session's packs before its first hole, oldest first
+	beyond map[source][]Listed // and after it
+}
+
+// reach finds the history among the listed packs, which are ordered newest first. base is the last
+// pack that was compacted; it need not exist any more.
+func (p *Packs) reach(ctx context.Context, v Volume, listed []Listed, base pack.Name) (r reached, err error) {
+	p.openFirst(ctx, v, listed, base)
+	w := walker{base: base, intact: map[source][]Listed{}, beyond: map[source][]Listed{}}
+	w.open = func(l Listed) (*pack.Pack, error) { return p.open(ctx, v, pack.Log, l) }
+	for _, l := range slices.Backward(listed) {
+		if chain.Covers(base, l.Name) {
+			continue
+		}
+		s := sourceOf(l.Name)
+		if l.Name == w.hole(s) {
+			w.intact[s] = append(w.intact[s], l)
+		} else {
+			w.beyond[s] = append(w.beyond[s], l)
+		}
+	}
+	lose := func(n pack.Name) {
+		if r.lost == (pack.Name{}) {
+			r.lost = n
+		}
+	}
+	tried := map[source]bool{}
+	for _, l := range listed {
+		s := sourceOf(l.Name)
+		if tried[s] {
+			continue
+		}
+		tried[s] = true
+		if lost, err := w.wasStored(s); err != nil {
+			return reached{}, err
+		} else if lost {
+			lose(w.hole(s))
+		}
+		if len(w.intact[s]) == 0 {
+			continue // its first pack never arrived
+		}
+		var gone pack.Name
+		if r.log, gone, err = w.back(s); err != nil || gone == (pack.Name{}) {
+			return r, err
+		}
+		lose(gone)
+	}
+	return r, nil
+}
+
+// first returns the number of a session's first uncompacted pack.
+func (w *walker) first(s source) pack.Number {
+	if s == sourceOf(w.base) {
+		return w.base.Number + 1
+	}
+	return 1
+}
+
+// hole returns a session's first pack that is not listed.
+func (w *walker) hole(s source) pack.Name {
+	return pack.Name{Epoch: s.epoch, Writer: s.writer, Number: w.first(s) + pack.Number(len(w.intact[s]))}
+}
+
+// wasStored reports whether the packs after a session's first hole show that the missing pack was
+// stored once. Otherwise it was still in flight when the session ended.
+func (w *walker) wasStored(s source) (bool, error) {
+	if len(w.beyond[s]) > flying {
+		return true, nil
+	}
+	for _, l := range slices.Backward(w.beyond[s]) {
+		p, err := w.open(l)
+		if Unreadable(err) {
+			continue
+		}
+		return err == nil && p.Stored >= w.hole(s).Number, err
+	}
+	return false, nil
+}
+
+// back follows the links from a session's newest intact pack to base. If it cannot, it returns the
+// pack that is missing or damaged.
+func (w *walker) back(s source) (log []Listed, gone pack.Name, err error) {
+	log = slices.Clone(w.intact[s])
+	slices.Reverse(log)
+	for s != sourceOf(w.base) {
+		oldest := log[len(log)-1]
+		p, err := w.open(oldest)
+		if err != nil && !Unreadable(err) {
+			return nil, pack.Name{}, err
+		}
+		if err == nil && p.Follows == w.base {
+			break
+		}
+		if err != nil || p.Follows.Epoch >= s.epoch || p.Follows.Number == 0 || chain.Covers(w.base, p.Follows) {
+			return nil, oldest.Name, nil
+		}
+		s = sourceOf(p.Follows)
+		if p.Follows.Number >= w.hole(s).Number {
+			return nil, w.hole(s), nil
+		}
+		n := int(p.Follows.Number-w.first(s)) + 1
+		if mutant.On(mutant.DeposedCounts) {
+			n = len(w.intact[s])
+		}
+		for _, l := range slices.Backward(w.intact[s][:n]) {
+			log = append(log, l)
+		}
+	}
+	slices.Reverse(log)
+	return log, pack.Name{}, nil
+}
