@@ -72,26 +72,32 @@ type Archive struct {
 	// curating has a place for the one volume that is being merged.
 	curating chan struct{}
 	plan     atomic.Pointer[Plan]
+	refresh  chan struct{} // wakes watch
 
 	mu struct {
 		sync.Mutex
-		lines    map[*line]bool
-		sessions map[*session]bool
-		begun    uint64 // how many sessions
-		watching bool   // somebody looks whether the plan has changed
+		lines  map[*line]bool
+		opened uint64 // how many lines there have been
+		// sessions are those still running, oldest first. The slices are never modified.
+		sessions map[block.VolumeID][]*session
+		final    recent // volumes whose last session committed the final flag
+		watching bool   // watch is running
 	}
 }
 
 // New makes one. It asks nothing of a store before a volume is opened.
 func New(cfg Config) *Archive {
 	o := &cfg.Uplink
+	if o.Cluster == nil {
+		o.Cluster = noRecords{}
+	}
 	if o.Rand == nil {
 		o.Rand = rand.Uint64
 	}
 	o.PackBytes, o.WaitingBytes, o.PlanEvery = cmp.Or(o.PackBytes, packBytes), cmp.Or(o.WaitingBytes, waitingBytes), cmp.Or(o.PlanEvery, planEvery)
-	a := &Archive{cfg: cfg, curating: make(chan struct{}, 1)}
+	a := &Archive{cfg: cfg, curating: make(chan struct{}, 1), refresh: make(chan struct{}, 1)}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
-	a.mu.lines, a.mu.sessions = map[*line]bool{}, map[*session]bool{}
+	a.mu.lines, a.mu.sessions = map[*line]bool{}, map[block.VolumeID][]*session{}
 	a.plan.Store(&Plan{})
 	return a
 }
@@ -118,7 +124,9 @@ func (a *Archive) Opened(t *volume.Tap) volume.Backup { return a.open(t) }
 func (a *Archive) open(t uplink.Volume) *line {
 	l := newLine(a, t)
 	a.mu.Lock()
-	a.mu.lines[l] = true
+	a.mu.opened++
+	a.mu.lines[l], l.number = true, a.mu.opened
+	a.mu.final.remove(t.Volume().ID)
 	watched := a.mu.watching
 	a.mu.watching = true
 	a.mu.Unlock()
@@ -135,59 +143,58 @@ func (a *Archive) watch() {
 	for {
 		a.look()
 		a.mu.Lock()
-		lines := slices.Collect(maps.Keys(a.mu.lines))
-		a.mu.watching = len(lines) > 0 && a.ctx.Err() == nil
+		a.mu.watching = len(a.mu.lines) > 0 && a.ctx.Err() == nil
 		on := a.mu.watching
 		a.mu.Unlock()
 		if !on {
 			return
 		}
-		for _, l := range lines {
+		for _, l := range a.lines() {
 			l.follow()
 		}
 		select {
 		case <-a.ctx.Done():
+		case <-a.refresh:
 		case <-a.cfg.Clock.After(a.cfg.Uplink.PlanEvery):
 		}
 	}
 }
 
-// begin begins to store a volume somewhere. behind is nil, or where the packs end of which the store has lost
-// some.
-func (a *Archive) begin(l *line, to objstore.Store, behind *written) *session {
-	s := newSession(a, l, to)
-	s.behind = behind
+// lines returns the open volumes in the order of their opening.
+func (a *Archive) lines() []*line {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	before := make(chan struct{})
-	close(before)
-	s.before = before
-	for x := range a.mu.sessions {
-		if x.tap.Volume().ID == s.tap.Volume().ID {
-			s.before = x.done
-		}
-	}
-	a.mu.sessions[s] = true
-	a.mu.begun++
-	s.number = a.mu.begun
-	a.tasks.Go(s.curate)
-	a.tasks.Go(s.watch)
+	return slices.SortedFunc(maps.Keys(a.mu.lines), func(x, y *line) int { return cmp.Compare(x.number, y.number) })
+}
+
+// start runs a session in the background.
+func (a *Archive) start(s *session) {
+	id := s.tap.Volume().ID
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s.earlier = a.mu.sessions[id]
+	a.mu.sessions[id] = append(slices.Clip(s.earlier), s)
 	a.tasks.Go(func() {
-		s.run()
+		defer s.line.changed.notify()
+		defer close(s.done)
+		final := s.run()
 		a.mu.Lock()
-		delete(a.mu.sessions, s)
-		a.mu.Unlock()
+		defer a.mu.Unlock()
+		running := a.mu.sessions[id]
+		if final && s == running[len(running)-1] {
+			a.mu.final.add(id, a.cfg.Clock.Elapsed())
+		}
+		a.mu.sessions[id] = slices.DeleteFunc(slices.Clone(running), func(x *session) bool { return x == s })
+		if len(running) == 1 {
+			delete(a.mu.sessions, id)
+		}
 	})
-	return s
 }
 
 // Confirm renews the leases of all volumes now. So the metadata service hears at once which moments are stored, and
 // tells who waits for one.
 func (a *Archive) Confirm() {
-	a.mu.Lock()
-	lines := slices.Collect(maps.Keys(a.mu.lines))
-	a.mu.Unlock()
-	for _, l := range lines {
+	for _, l := range a.lines() {
 		_ = l.tap.Confirm() // if it fails the next renewal does it
 	}
 }
@@ -206,10 +213,7 @@ func (a *Archive) Hurry(id block.VolumeID, on bool) {
 // Status tells how the backup of each volume does that is open, or was a moment ago.
 func (a *Archive) Status() []Status {
 	all := a.sessions()
-	a.mu.Lock()
-	lines := slices.Collect(maps.Keys(a.mu.lines))
-	a.mu.Unlock()
-	for _, l := range lines {
+	for _, l := range a.lines() {
 		if st, unable := l.unable(); unable && !slices.ContainsFunc(all, func(s Status) bool { return s.Volume == st.Volume }) {
 			all = append(all, st)
 		}
@@ -220,17 +224,11 @@ func (a *Archive) Status() []Status {
 func (a *Archive) sessions() []Status {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	newest := map[block.VolumeID]*session{}
-	for s := range a.mu.sessions {
-		id := s.tap.Volume().ID
-		if other := newest[id]; other == nil || s.number > other.number {
-			newest[id] = s
-		}
+	all := make([]Status, 0, len(a.mu.sessions))
+	for _, running := range a.mu.sessions {
+		all = append(all, running[len(running)-1].status())
 	}
-	all := make([]Status, 0, len(newest))
-	for _, s := range newest {
-		all = append(all, s.status())
-	}
+	slices.SortFunc(all, func(x, y Status) int { return slices.Compare(x.Volume[:], y.Volume[:]) })
 	return all
 }
 

@@ -1,54 +1,47 @@
 package upload
 
 import (
-	"slices"
-	"time"
-
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// taking is a moment that somebody waits for, because it is to get a name.
+// taking is a request for a restore point, which the caller is about to pin (K20). It is answered
+// when the point is complete, stored, reachable and within the committed head.
 type taking struct {
-	asked    block.MomentToken // the token; 0: nobody waits
-	moment   pack.MomentNumber // that was taken for it, and is on its way; 0: none yet
-	stored   pack.Moment       // that moment, when its pack is stored
-	looked   bool              // for holes, since he has asked: else nobody may reach that moment
-	answered block.MomentToken // the last token whose moment is stored
+	asked    block.MomentToken // 0 if no request is open
+	moment   pack.MomentNumber // taken for the request; 0 if none yet
+	stored   pack.Moment       // that point, once the head includes it
+	checked  bool              // the history was found intact after the request came
+	answered block.MomentToken // the last request that was answered
 	answer   pack.Moment
 }
 
-// ask has a moment be taken at once, though nothing may have changed.
+// ask takes a restore point at once, even if nothing has changed.
 func (s *session) ask(token block.MomentToken) {
 	s.mu.Lock()
 	x := &s.mu.taking
 	fresh := token != x.asked && token != x.answered
 	if fresh {
-		x.asked, x.moment, x.looked = token, 0, false
+		x.asked, x.moment, x.checked = token, 0, false
 	}
 	s.mu.Unlock()
 	if fresh {
 		s.tap.Wake()
-		for _, wakes := range []chan struct{}{s.asks, s.looks} {
-			select {
-			case wakes <- struct{}{}:
-			default:
-			}
-		}
+		poke(s.asks)
+		poke(s.looks)
 	}
 }
 
-// asked reports whether a moment is to be taken for somebody.
+// asked reports whether a request is open.
 func (s *session) asked() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.taking.asked != 0
 }
 
-// landed notes that moments are stored; flying are the first moments of packs that are on their
-// way. If the one that somebody waits for does not count another one is taken. If it does, he gets
-// it when all packs before it are stored, too. It reports whether that is so now.
-func (x *taking) landed(moments []pack.Moment, flying []time.Time) (answered bool) {
+// landed reports whether the points that the head has just gained include the requested one. If
+// that one is incomplete, another is taken.
+func (x *taking) landed(moments []pack.Moment) bool {
 	for i := range moments {
 		if m := &moments[i]; x.asked != 0 && m.Number == x.moment {
 			if m.Lacks != "" {
@@ -56,12 +49,29 @@ func (x *taking) landed(moments []pack.Moment, flying []time.Time) (answered boo
 				return false
 			}
 			x.stored = *m
+			return true
 		}
 	}
-	if x.asked == 0 || !x.looked || x.stored.Number != x.moment || x.moment == 0 || slices.ContainsFunc(flying, x.stored.Time.After) {
-		return false
+	return false
+}
+
+// answer commits the head and answers the open request, if its restore point is ready.
+func (s *session) answer() error {
+	s.mu.Lock()
+	ready := s.mu.taking
+	s.mu.Unlock()
+	if ready.asked == 0 || !ready.checked || ready.moment == 0 || ready.stored.Number != ready.moment {
+		return nil
 	}
-	x.answered, x.answer = x.asked, x.stored
-	x.asked, x.moment = 0, 0
-	return true
+	if err := s.commit(s.ctx); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	x := &s.mu.taking
+	if x.answered, x.answer = ready.asked, ready.stored; x.asked == ready.asked {
+		x.asked, x.moment = 0, 0
+	}
+	s.mu.Unlock()
+	_ = s.tap.Confirm() // the renewal carries the answer; if it fails, the next one does
+	return nil
 }

@@ -6,10 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/journal"
 	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume"
 	"github.com/sextantdisk/sextant/wire"
 )
@@ -21,8 +23,6 @@ const (
 	catchPause = time.Second
 	// restMax is the longest pause between two attempts.
 	restMax = 10 * time.Minute
-	// readBytes is how much is read at a time.
-	readBytes = int(block.MaxRecordBytes)
 )
 
 // catchUpLocked has a group catch up that is behind, unless it rests.
@@ -56,21 +56,28 @@ func restAfter(took time.Duration) time.Duration {
 // catchUp brings a group to where the gateway's memory begins: by the records of a segment, or,
 // where no log has them any more, by reading all that has changed.
 func (s *session) catchUp(i block.PGIndex) error {
+	s.mu.Lock()
+	state, at := s.mu.journal.State(i)
+	placed := s.mu.placed[i]
+	s.mu.Unlock()
+	if !placed {
+		return s.readUnplaced(i)
+	}
 	from := s.tap.Keep(i)
-	state, at := s.state(i)
 	if from == 0 {
 		return block.Errorf(block.Unavailable, "group %v is not open", i)
 	}
-	if state == journal.Ahead {
+	if state == journal.Ahead || at >= chain.Stale {
 		return s.readAll(i, from)
 	}
+	s.readRepairs(i)
 	err := s.tap.Fetch(s.ctx, i, at, from, func(r volume.Records) error {
 		at = r.UpTo
 		return s.add(i, r)
 	})
 	switch {
 	case errors.Is(err, block.Mismatch):
-		s.log.Error("the backup has writes of a group that the volume has lost: the group is stored anew", "pg", uint32(i), "last", at.String())
+		s.log.Error("the backup has writes of a group that the volume has lost: uploading the group again", "pg", uint32(i), "last", at.String())
 		return s.readAll(i, from)
 	case errors.Is(err, block.NotFound) || errors.Is(err, block.Corrupt):
 		return s.readChanged(i, at)
@@ -81,12 +88,6 @@ func (s *session) catchUp(i block.PGIndex) error {
 	defer s.mu.Unlock()
 	s.mu.journal.Caught(i)
 	return nil
-}
-
-func (s *session) state(i block.PGIndex) (journal.State, block.LSN) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mu.journal.State(i)
 }
 
 // add gives the journal a page of records, when there is room.
@@ -120,65 +121,118 @@ func (s *session) feed(f func()) error {
 	}
 }
 
-// readAll stores a group anew, over all that the store has of it.
-func (s *session) readAll(i block.PGIndex, from block.LSN) error {
-	size := s.tap.Volume().Geometry.PGSize
-	if s.tap.Lacks() { // what no copy has is in the origin, and no zeroes
-		_, upTo, err := s.tap.Changed(s.ctx, i, 0)
-		if err != nil {
-			return err
-		}
-		var leaves []block.Index
-		for leaf := block.Index(0); leaf < block.Index(size/block.Size); leaf += block.Index(wire.LeafBlocks) {
-			leaves = append(leaves, leaf)
-		}
-		return s.readLeaves(i, leaves, upTo)
-	}
-	err := s.feed(func() {
-		s.mu.journal.Read(i, from, []journal.Change{{Count: block.Count(size / block.Size), Kind: pack.Zero}})
-	})
-	if err != nil {
-		return err
-	}
-	return s.readChanged(i, 0)
-}
-
-// readChanged reads all leaves in which anything has changed after an LSN. From there on the
-// records go on.
-func (s *session) readChanged(i block.PGIndex, after block.LSN) error {
-	leaves, upTo, err := s.tap.Changed(s.ctx, i, after)
-	if err != nil {
-		return err
-	}
-	if upTo <= after {
-		return block.Errorf(block.Unavailable, "no segment has settled anything after %v yet", after)
-	}
-	return s.readLeaves(i, leaves, upTo)
-}
-
-// readLeaves reads leaves in which all lies that has changed up to an LSN.
-func (s *session) readLeaves(i block.PGIndex, leaves []block.Index, upTo block.LSN) error {
-	s.log.Info("a group is read for the backup: no log has all its records", "pg", uint32(i), "bytes", (block.ByteCount(len(leaves)) * block.ByteCount(wire.LeafBlocks) * block.Size).String())
-	for _, leaf := range leaves {
-		for first := leaf; first < leaf+block.Index(wire.LeafBlocks); first += block.Index(block.MaxRecordBlocks) {
-			data := make([]byte, readBytes)
-			at, err := s.tap.Read(i, first, data)
-			if err != nil {
-				return err
-			}
-			changes, err := contents(s.tap, i, first, data)
-			if err != nil {
-				return err
-			}
-			if err := s.feed(func() { s.mu.journal.Read(i, at, changes) }); err != nil {
-				return err
-			}
-		}
-	}
+// invalidate marks a group's stored blocks as stale before they are overwritten, so that a session
+// that takes over halfway starts the group again. It reports whether an attempt has failed before.
+func (s *session) invalidate(i block.PGIndex) (retry bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.journal.Skip(i, upTo)
+	_, at := s.mu.journal.State(i)
+	s.mu.journal.Skip(i, max(at, chain.Stale))
+	return !s.mu.rests[i].IsZero()
+}
+
+// readAll uploads a group again, over everything that the store has of it.
+func (s *session) readAll(i block.PGIndex, from block.LSN) error {
+	retry, lazy := s.invalidate(i), s.tap.Lacks()
+	leaves, upTo, err := s.changed(i, 0)
+	if err != nil {
+		return err
+	}
+	if lazy { // blocks that no copy has are the origin's, not zeroes
+		leaves = s.allLeaves()
+	} else if err := s.feed(func() { s.mu.journal.Read(i, from, s.zeroes()) }); err != nil {
+		return err
+	}
+	if err := s.readLeaves(i, leaves, retry); err != nil {
+		return err
+	}
+	return s.feed(func() { s.mu.journal.Skip(i, upTo) })
+}
+
+// readUnplaced uploads the origin's blocks over a group that the history has, but the volume has
+// not placed.
+func (s *session) readUnplaced(i block.PGIndex) error {
+	if err := s.readLeaves(i, s.allLeaves(), s.invalidate(i)); err != nil {
+		return err
+	}
+	return s.feed(func() {
+		if !s.mu.placed[i] { // otherwise it is still stale, and readAll follows
+			s.mu.journal.Unplaced(i)
+		}
+	})
+}
+
+func (s *session) allLeaves() (leaves []block.Index) {
+	for leaf := block.Index(0); leaf < block.Index(s.tap.Volume().Geometry.PGSize/block.Size); leaf += block.Index(wire.LeafBlocks) {
+		leaves = append(leaves, leaf)
+	}
+	return leaves
+}
+
+// changed returns the leaves that changed after one LSN, and up to the one that it returns.
+func (s *session) changed(i block.PGIndex, after block.LSN) (leaves []block.Index, upTo block.LSN, err error) {
+	if leaves, upTo, err = s.tap.Changed(s.ctx, i, after); err == nil && upTo <= after {
+		err = block.Errorf(block.Unavailable, "no segment has settled anything after %v yet", after)
+	}
+	return leaves, upTo, err
+}
+
+// readChanged reads the leaves that changed after an LSN, in place of the records.
+func (s *session) readChanged(i block.PGIndex, after block.LSN) error {
+	leaves, upTo, err := s.changed(i, after)
+	if err != nil {
+		return err
+	}
+	// A group without a position is part of a first upload or of a reset.
+	s.mu.Lock()
+	tolerant := s.mu.reset && after == 0 && !s.mu.rests[i].IsZero()
+	s.mu.Unlock()
+	if err := s.readLeaves(i, leaves, tolerant); err != nil {
+		return err
+	}
+	return s.feed(func() { s.mu.journal.Skip(i, upTo) })
+}
+
+// readLeaves gives the journal the current contents of leaves. tolerant is as in readBlocks.
+func (s *session) readLeaves(i block.PGIndex, leaves []block.Index, tolerant bool) error {
+	s.log.Info("a group is read for the backup: no log has all its records", "pg", uint32(i), "bytes", (block.ByteCount(len(leaves)) * block.ByteCount(wire.LeafBlocks) * block.Size).String())
+	size := block.Index(s.tap.Volume().Geometry.PGSize / block.Size)
+	for _, leaf := range leaves {
+		for first := leaf; first < min(size, leaf+block.Index(wire.LeafBlocks)); first += block.Index(block.MaxRecordBlocks) {
+			if err := s.readBlocks(i, first, min(block.MaxRecordBlocks, block.Count(size-first)), tolerant); err != nil {
+				return err
+			}
+		}
+	}
 	return nil
+}
+
+// readBlocks gives the journal the current contents of some blocks. If tolerant is set, a block
+// that the volume itself cannot read is stored as damaged, so that a reset can finish (K39).
+func (s *session) readBlocks(i block.PGIndex, first block.Index, n block.Count, tolerant bool) error {
+	data := make([]byte, int(n)*block.Size)
+	at, err := s.tap.Read(i, first, data)
+	var changes []journal.Change
+	switch {
+	case err == nil:
+		if changes, err = contents(s.tap, i, first, data); err != nil {
+			return err
+		}
+	case !tolerant || !view.Unreadable(err):
+		return err
+	case n > 1:
+		if err := s.readBlocks(i, first, n/2, true); err != nil {
+			return err
+		}
+		return s.readBlocks(i, first+block.Index(n/2), n-n/2, true)
+	default:
+		if s.news(block.Errorf(block.Corrupt, "group %v", i)) {
+			s.log.Error("the volume has unreadable blocks; the backup stores them as damaged", "pg", uint32(i), "first", uint64(first), "err", err)
+		}
+		clear(data) // under a checksum that cannot match
+		changes = []journal.Change{{Block: first, Count: 1, Kind: pack.Data, Data: data, Sums: []block.Sum{^block.Checksum(data)}}}
+	}
+	return s.feed(func() { s.mu.journal.Read(i, at, changes) })
 }
 
 // contents are blocks of a group as they were read: stretches of data, and of zeroes. Those of an encrypted

@@ -2,9 +2,13 @@ package upload
 
 import (
 	"context"
+	"slices"
+	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/volume"
 )
 
@@ -16,13 +20,142 @@ type control struct{ a *Archive }
 // Open implements uplink.Control.
 func (c control) Open(v uplink.Volume) volume.Backup { return c.a.open(v) }
 
-var errNoRecords = block.Errorf(block.Version, "the uploader does not use backup records")
+// begun returns an open volume's session once it has begun.
+func (c control) begun(ctx context.Context, id block.VolumeID) (*session, error) {
+	var l *line
+	for _, x := range c.a.lines() {
+		if x.tap.Volume().ID == id {
+			l = x
+		}
+	}
+	if l == nil {
+		return nil, block.Errorf(block.NotFound, "volume %v is not open on this gateway", id)
+	}
+	if s := l.session(); s != nil {
+		poke(s.retry) // the reason for a refusal may be gone
+	}
+	var s *session
+	err := l.changed.await(ctx, func() (bool, error) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if s = l.mu.now; l.mu.over || s == nil && l.mu.planned {
+			return false, block.Errorf(block.Closed, "volume %s has no backup session", l.tap.Volume().Name)
+		}
+		if s == nil {
+			return false, nil
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.mu.journal != nil, nil
+	})
+	return s, err
+}
 
 // Repair implements uplink.Control.
-func (c control) Repair(context.Context, block.VolumeID, []uplink.Blocks) error { return errNoRecords }
+func (c control) Repair(ctx context.Context, id block.VolumeID) error {
+	for {
+		s, err := c.begun(ctx, id)
+		if err != nil {
+			return err
+		}
+		rec, err := s.readRecord(ctx)
+		if err != nil || rec.Repair().UpTo == 0 {
+			return err
+		}
+		if done, err := s.repair(ctx, &rec); done {
+			return err
+		}
+		s.line.restart(s, "")
+	}
+}
 
-// Reset implements uplink.Control.
-func (c control) Reset(context.Context, block.VolumeID) error { return errNoRecords }
+// Closing implements uplink.Control.
+func (c control) Closing() []block.VolumeID {
+	c.a.mu.Lock()
+	defer c.a.mu.Unlock()
+	var ids []block.VolumeID
+	for id, running := range c.a.mu.sessions {
+		if !c.a.mu.lines[running[len(running)-1].line] {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, func(x, y block.VolumeID) int { return slices.Compare(x[:], y[:]) })
+	return ids
+}
+
+// Fenced implements uplink.Control.
+func (c control) Fenced(f record.Fenced) {
+	c.a.mu.Lock()
+	running := c.a.mu.sessions[f.Volume]
+	c.a.mu.Unlock()
+	for _, s := range running {
+		s.mu.Lock()
+		fenced := s.mu.journal != nil && s.self == f.Session
+		s.mu.Unlock()
+		if fenced {
+			s.line.restart(s, "")
+			s.abort()
+		}
+	}
+}
+
+// Refresh implements uplink.Control.
+func (c control) Refresh() {
+	poke(c.a.refresh)
+	for _, l := range c.a.lines() {
+		if s := l.session(); s != nil {
+			poke(s.retry)
+		}
+	}
+}
 
 // Wait implements uplink.Control.
-func (c control) Wait(context.Context, block.VolumeID) (bool, error) { return false, errNoRecords }
+func (c control) Wait(ctx context.Context, id block.VolumeID) (bool, error) {
+	for {
+		c.a.mu.Lock()
+		running, final := c.a.mu.sessions[id], c.a.mu.final.has(id)
+		c.a.mu.Unlock()
+		if len(running) == 0 {
+			return final, nil
+		}
+		select {
+		case <-running[0].done:
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+	}
+}
+
+// finalFor is how long Wait remembers that a volume's session committed the final flag.
+const finalFor = time.Minute
+
+// recent is a set of volumes that forgets each member some time after finalFor.
+type recent struct {
+	young, old map[block.VolumeID]bool
+	turned     time.Duration
+}
+
+func (r *recent) add(id block.VolumeID, now time.Duration) {
+	if r.young == nil || now-r.turned > finalFor {
+		r.young, r.old, r.turned = map[block.VolumeID]bool{}, r.young, now
+	}
+	r.young[id] = true
+}
+
+func (r *recent) remove(id block.VolumeID) {
+	delete(r.young, id)
+	delete(r.old, id)
+}
+
+func (r *recent) has(id block.VolumeID) bool { return r.young[id] || r.old[id] }
+
+// noRecords is a cluster that keeps no backup records.
+type noRecords struct{}
+
+func (noRecords) Generation() record.Generation { return 0 }
+func (noRecords) Now() (time.Time, bool)        { return time.Time{}, false }
+func (noRecords) Report(record.Report)          {}
+
+func (noRecords) Confirm(context.Context, objstore.Store) (record.Cluster, error) {
+	return record.Cluster{}, nil
+}

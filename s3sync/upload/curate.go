@@ -61,7 +61,7 @@ func (s *session) curator() (c *curate.Curator, every time.Duration) {
 	}
 	of := tended{s.tap}
 	return curate.New(curate.Config{
-		Volume: s.place(), Epoch: s.tap.Volume().Epoch, Writer: pack.Writer(s.a.cfg.Uplink.Rand()), Clock: s.a.cfg.Clock, Confirm: s.tap.Confirm,
+		Volume: s.place(), Epoch: s.self.Epoch, Writer: pack.Writer(s.a.cfg.Uplink.Rand()), Clock: s.a.cfg.Clock, Confirm: s.tap.Confirm,
 		Policy: func() keep.Policy { return s.a.plan.Load().Keep }, Stays: stays, Every: every, Named: of.named, Looked: of.looked,
 		Next: func(runs []pack.Merged, log []block.ByteCount) keep.Plan {
 			return keep.Next(runs, log, s.a.plan.Load().Waits)

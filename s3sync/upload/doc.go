@@ -1,12 +1,17 @@
-// Package upload brings what gateways commit to an object store, seconds later: it is the shell
-// of package journal.
+// Package upload copies committed writes to an object store, seconds after they happen. It is the
+// shell around package journal.
 //
-//	volume.Tap ──take, each second──▶ journal ──a pack, each 5 s or 16 MiB──▶ 4 PUTs at a time
+//	volume.Tap ──every second──▶ journal ──a pack every 5 s or 16 MiB──▶ queue ──▶ 4 PUTs at a time
 //
-// Clients never wait for it (K6): when the store is slow or away, what is kept for it is bounded,
-// and the groups fall behind. They catch up from the segments.
+// Clients never wait for it (K6). While the store is slow or unreachable, restore points are still
+// taken until the memory bound is reached. After that, groups fall behind, and later catch up from
+// the segments.
 //
-// Goroutines: for each volume one that takes and builds, one for each pack on its way, and one
-// that catches up while a group is behind. An Archive outlives the volumes: the last packs of one
-// that is closed are still stored. Locks: session.mu, under which a Tap may be used.
+// An open volume has a line, which runs one session at a time. A session uploads to one store under
+// one generation of the backup records. It finds the end of the stored history and commits itself
+// (resume.go), takes restore points (take.go), stores packs in order (put.go), and checks that they
+// stay reachable (check.go). It outlives its volume until the last pack is stored.
+//
+// Locks, in order: line.mu, Archive.mu, session.mu. None is held across a request to the store or
+// the metadata service.
 package upload

@@ -1,11 +1,13 @@
 package upload
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -13,41 +15,53 @@ import (
 	"github.com/sextantdisk/sextant/volume"
 )
 
-// line is a volume that this gateway has, with its backup as the plan wants it: one session after
-// the other, or none.
+// line is one opening of a volume. It runs at most one session at a time, as the plan requires.
 type line struct {
-	a   *Archive
-	tap uplink.Volume
-	// writer is the name under which packs are written.
-	writer pack.Writer
-	// hurried: somebody waits until all is stored.
+	a      *Archive
+	number uint64 // orders the lines of an archive
+	tap    uplink.Volume
+	// writer names the packs of its sessions while the cluster keeps no records.
+	writer record.Writer
+	// hurried is set while a caller waits for everything to be stored.
 	hurried atomic.Bool
+	// changed is notified when a session starts, ends or makes progress.
+	changed signal
 
 	mu struct {
 		sync.Mutex
-		unsaved bool     // the volume is left out
-		over    bool     // the volume has ended
-		now     *session // nil: there is no backup
-		// without is since when there should be one, and the store cannot be used; else the zero time.
+		unsaved  bool     // the volume is excluded from the backup
+		over     bool     // the volume has ended
+		planned  bool     // follow has run
+		now      *session // nil if there is no backup
+		sessions int      // started so far
+		// without is when the store became unusable, or zero.
 		without time.Time
-		// ends are the last packs of sessions that came to a good end, by store: the next one
-		// there goes on with them.
-		ends map[string]pack.Name
-		// wrote is where the packs end that were made, for whatever store.
-		wrote written
+		wrote   written
 	}
 }
 
+// written is the last pack that a line has built, for any store, whether or not it was stored.
+// Later sessions continue from its numbers, so that no name ever has two contents.
+type written struct {
+	name   pack.Name
+	digest pack.Digest // of the pack that the next one follows
+	moment pack.MomentNumber
+	time   time.Time
+	points int // complete restore points in the packs of its epoch and writer
+}
+
 func newLine(a *Archive, t uplink.Volume) *line {
-	l := &line{a: a, tap: t, writer: pack.Writer(a.cfg.Uplink.Rand())}
-	l.mu.unsaved, l.mu.ends = t.Volume().Unsaved, map[string]pack.Name{}
+	l := &line{a: a, tap: t, writer: record.Writer(a.cfg.Uplink.Rand())}
+	l.mu.unsaved = t.Volume().Unsaved
 	return l
 }
 
-// follow begins or ends the backup, if the plan has changed.
+// follow starts, restarts or stops the backup if the plan or the generation has changed.
 func (l *line) follow() {
+	defer l.changed.notify()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.mu.planned = true
 	plan := l.a.plan.Load()
 	to := plan.Store
 	if l.mu.unsaved {
@@ -60,7 +74,7 @@ func (l *line) follow() {
 		l.mu.without = l.a.cfg.Clock.Now()
 	}
 	switch s := l.mu.now; {
-	case l.mu.over, s != nil && to != nil && s.store.String() == to.String():
+	case l.mu.over, s != nil && to != nil && s.store.String() == to.String() && !s.outdated():
 		return
 	case s != nil:
 		s.Over(false)
@@ -71,19 +85,29 @@ func (l *line) follow() {
 		return
 	}
 	l.tap.Begin()
-	l.mu.now = l.a.begin(l, to, nil)
+	l.startLocked(to, "")
 }
 
-// beginAnew has a session follow one whose store has lost some of what it had. It goes on behind what that
-// has written last, and stores all that is not left.
-func (l *line) beginAnew(s *session, last written) {
+// startLocked starts a session. lost is an object that the previous session found to be lost.
+func (l *line) startLocked(to objstore.Store, lost objstore.Key) {
+	s := newSession(l.a, l, to)
+	s.first, s.lost = l.mu.sessions == 0, lost
+	l.mu.sessions++
+	l.mu.now = s
+	l.a.start(s)
+}
+
+// restart replaces s, if it is still the current session. Its remaining packs are not stored.
+func (l *line) restart(s *session, lost objstore.Key) {
+	defer l.changed.notify()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.over || l.mu.now != s || l.a.ctx.Err() != nil {
 		return
 	}
-	s.log.Error("the backup's store has lost some of what it had of the volume, which is stored anew", "backup", s.store.String())
-	l.mu.now = l.a.begin(l, s.store, &last)
+	s.Over(false)
+	s.abort()
+	l.startLocked(s.store, lost)
 }
 
 // Want is volume.Backup's.
@@ -97,7 +121,7 @@ func (l *line) Want(saved bool) {
 	}
 }
 
-// unable tells of a volume that should have a backup and has none, because its store cannot be used.
+// unable returns the status of a volume that has no backup because its store cannot be used.
 func (l *line) unable() (Status, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -108,7 +132,7 @@ func (l *line) unable() (Status, bool) {
 	return Status{Volume: info.ID, Name: info.Name, Since: l.mu.without, Err: l.a.plan.Load().Unable}, true
 }
 
-// every is how old the data of a pack gets.
+// every returns how long data may wait before it is packed.
 func (l *line) every() time.Duration {
 	if l.hurried.Load() {
 		return 0
@@ -180,38 +204,54 @@ func (l *line) Over(had bool) {
 	l.a.mu.Lock()
 	delete(l.a.mu.lines, l)
 	l.a.mu.Unlock()
+	l.changed.notify()
 }
 
-// ended notes what a session has stored last in a store.
-func (l *line) ended(in objstore.Store, last pack.Name) {
+func (l *line) wrote() written {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.ends[in.String()] = last
+	return l.mu.wrote
 }
 
-// made notes a pack that was made.
-func (l *line) made(w written) {
+func (l *line) setWrote(w written) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w.name.Number > l.mu.wrote.name.Number { // another store may have begun with the first number
-		l.mu.wrote = w
+	l.mu.wrote = w
+}
+
+// signal wakes goroutines that wait for a condition.
+type signal struct {
+	mu   sync.Mutex
+	wake chan struct{} // nil if nothing waits
+}
+
+func (s *signal) notify() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.wake != nil {
+		close(s.wake)
+		s.wake = nil
 	}
 }
 
-// copied reports whether a store's history ends with a pack of this line, though that was stored elsewhere:
-// somebody has copied the store of before, and the backup goes on in the copy. That may lack the last packs,
-// so it is told where they end.
-func (l *line) copied(end pack.Name) (written, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.mu.wrote, end.Writer == l.writer && end.Number <= l.mu.wrote.name.Number
-}
-
-// went gives the last pack of a session in a store.
-func (l *line) went(in objstore.Store) pack.Name {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.mu.ends[in.String()]
+// await calls done now and after each notification, until it returns true or an error.
+func (s *signal) await(ctx context.Context, done func() (bool, error)) error {
+	for {
+		s.mu.Lock()
+		if s.wake == nil {
+			s.wake = make(chan struct{})
+		}
+		wake := s.wake
+		s.mu.Unlock()
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		select {
+		case <-wake:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 var _ volume.Backup = (*line)(nil)

@@ -4,43 +4,60 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/journal"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// packUp begins to store what waits, if it is time, or if it is the last of the volume.
+// always is later than any restore point. It confirms them all (K2).
+const always = 1<<63 - 1
+
+// flight is a pack that was built, but is not part of the head yet.
+type flight struct {
+	name    pack.Name
+	digest  pack.Digest
+	moments []pack.Moment
+	object  []byte
+	// began and ended are when its first and last restore points were taken, on the gateway's clock.
+	began, ended time.Time
+
+	// These are guarded by session.mu.
+	started, stored bool
+	err             error // of the last attempt
+}
+
+// packUp builds a pack from the waiting restore points and queues it, if it is due or the last.
+// It never waits for the store.
 func (s *session) packUp(last bool) {
 	s.mu.Lock()
-	j := s.mu.journal
-	if j == nil || !j.Drafted() {
+	j, sent := s.mu.journal, s.tap.Confirmed()
+	if !j.Drafted() || s.uploads.Err() != nil || !last && !s.ripeLocked(sent) {
 		s.mu.Unlock()
 		return
 	}
-	age := s.a.cfg.Clock.Now().Sub(s.mu.began)
-	sent, every := s.tap.Confirmed(), s.line.every()
-	switch {
-	case last && s.mu.had:
+	if last && s.mu.had {
 		sent = always
-	case last:
-	case s.mu.taking.moment == 0 && j.Bytes() < s.a.cfg.Uplink.PackBytes && age < every,
-		!j.Confirmed(sent) && age < confirmWithin+every && j.Bytes() < 2*s.a.cfg.Uplink.PackBytes:
-		s.mu.Unlock()
-		return
 	}
 	info, parts := j.Pack(sent)
-	info.VolumeName = s.tap.Volume().Name
+	newest := &info.Moments[len(info.Moments)-1]
+	f := &flight{name: info.Name, moments: info.Moments, began: s.mu.began, ended: s.mu.newest}
+	if head := s.mu.head.Pack; head.Session() == s.self {
+		info.Stored = pack.Number(head.Number)
+	}
+	s.build.Plain = s.thrift.plain(len(s.mu.flights))
+	s.mu.flights = append(s.mu.flights, f) // now, so that the session does not look idle meanwhile
 	held := s.mu.drafted
-	s.mu.drafted, s.mu.newest = nil, info.Name
-	newest := info.Moments[len(info.Moments)-1]
-	ends := written{info.Name, newest.Number, newest.Time}
-	s.mu.written = ends
-	s.build.Plain = s.thrift.plain(len(s.mu.flying))
+	s.mu.drafted, s.mu.incomplete = nil, newest.Lacks != ""
 	s.mu.Unlock()
-	s.line.made(ends)
 
+	w := s.line.wrote()
+	info.VolumeName, info.FollowsDigest, info.PointsBefore, info.Counted = s.tap.Volume().Name, w.digest, w.points, true
 	var object []byte
 	var err error
 	began := s.a.cfg.Clock.Now()
@@ -49,17 +66,38 @@ func (s *session) packUp(last bool) {
 	}
 	release(held)
 	if err != nil {
-		s.log.Error("a pack cannot be built; the volume's backup ends here", "err", err)
+		s.log.Error("a pack cannot be built; the volume's backup has stopped", "err", err)
 		s.note(err)
 		s.tap.End()
-		s.over()
+		s.Over(false)
 		return
 	}
-	s.send(info, object)
+	w = written{name: info.Name, digest: s.build.Digest(), moment: newest.Number, time: newest.Time, points: w.points}
+	for i := range info.Moments {
+		if info.Moments[i].Lacks == "" {
+			w.points++
+		}
+	}
+	s.line.setWrote(w)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f.object, f.digest = object, w.digest
+	s.mu.onTheWay += block.ByteCount(len(object))
+	s.dispatchLocked()
 }
 
-// always is later than any moment: the metadata service has taken the volume back from us.
-const always = 1<<63 - 1
+// ripeLocked reports whether the waiting restore points should become a pack now. While no PUT
+// could start, they accumulate until they fill one.
+func (s *session) ripeLocked(sent time.Duration) bool {
+	j, size, every := s.mu.journal, s.a.cfg.Uplink.PackBytes, s.line.every()
+	age := s.a.cfg.Clock.Now().Sub(s.mu.began)
+	due := (s.mu.taking.moment != 0 || age >= every) && len(s.mu.flights) < putsAtOnce
+	if !due && j.Bytes() < size {
+		return false
+	}
+	return j.Confirmed(sent) || age >= confirmWithin+every || j.Bytes() >= 2*size
+}
 
 func (s *session) object(info pack.Info, parts []journal.Part) (_ []byte, err error) {
 	if info.Keys, err = metadata.EncodeKeys(s.tap.Keys()); err != nil {
@@ -74,103 +112,98 @@ func (s *session) object(info pack.Info, parts []journal.Part) (_ []byte, err er
 	return s.build.End(info)
 }
 
-// send puts a pack beside the others that are on their way, when there is a place for it.
-func (s *session) send(info pack.Info, object []byte) {
-	size := block.ByteCount(len(object))
-	s.mu.Lock()
-	s.mu.onTheWay += size
-	first, last := info.Moments[0].Time, info.Moments[len(info.Moments)-1].Time
-	s.mu.flying = append(s.mu.flying, first)
-	s.mu.Unlock()
-	select {
-	case s.room <- struct{}{}:
-	case <-s.a.ctx.Done():
+// dispatchLocked starts the PUTs of the first packs after the head. Later packs wait even if some
+// of these are stored: a reader takes more than that behind a hole for a loss (K8).
+func (s *session) dispatchLocked() {
+	for _, f := range s.mu.flights[:min(len(s.mu.flights), putsAtOnce)] {
+		if f.object != nil && !f.started {
+			f.started = true
+			s.puts.Go(func() { s.put(f) })
+		}
+	}
+}
+
+// put stores a pack, retrying until it succeeds or the session is aborted.
+func (s *session) put(f *flight) {
+	key := f.name.Key(s.tap.Cluster(), s.tap.Volume().ID, pack.Log)
+	note := func(err error) {
+		s.mu.Lock()
+		f.err = err
+		s.mu.Unlock()
+	}
+	err := s.again(s.uploads, "storing a pack", note, func() error {
+		err := s.store.Put(s.uploads, key, f.object)
+		if !errors.Is(err, block.Exists) {
+			return err
+		}
+		same, err := s.isStored(key, f.object) // a reply was lost, or the name is taken (K21)
+		if err == nil && !same {
+			return block.Errorf(block.Mismatch, "%s already has a different object named %s. A copy of this gateway may be running. Stop it, then run: sextant backup flush --reset %s", s.store, key, s.tap.Volume().Name)
+		}
+		return err
+	})
+	if err != nil {
 		return
 	}
-	s.puts.Go(func() {
-		defer func() { <-s.room }()
-		key := info.Name.Key(info.Cluster, info.Volume, pack.Log)
-		err := s.again(s.a.ctx, "storing a pack", func() error {
-			if err := s.isThere(info); err != nil {
-				return err
-			}
-			return s.store.Put(s.a.ctx, key, object)
-		})
-		if errors.Is(err, block.Exists) { // an answer was lost, or somebody else has the name (K21)
-			err = s.isOurs(info, object)
-		}
-		if err == nil {
-			err = s.bridge(info.Name)
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.mu.onTheWay -= size
-		st := &s.mu.status
-		if err != nil {
-			st.Err, s.mu.lost = err, true
-			if s.mu.emptied = s.mu.emptied || errors.Is(err, errEmptied); s.mu.emptied {
-				s.over()
-			}
-			return
-		}
-		st.Packs, st.Stored = st.Packs+1, st.Stored+size
-		if info.Name.Number > s.mu.stored.Number || info.Name.Epoch != s.mu.stored.Epoch {
-			s.mu.stored = info.Name
-		}
-		if s.landedLocked(first, last); len(s.mu.flying) == 0 {
-			s.mu.whole = s.mu.stored
-		}
-		if s.mu.taking.landed(info.Moments, s.mu.flying) {
-			s.a.tasks.Go(func() { _ = s.tap.Confirm() }) // that tells whoever waits; else the next renewal does
-		}
-		for _, m := range info.Moments {
-			if m.Lacks == "" && m.Time.After(st.Saved) {
-				st.Saved = m.Time
-			}
-		}
-	})
-}
-
-// errEmptied is the error of a store that has lost the volume's last pack. What comes behind that would
-// not be found.
-var errEmptied = errors.New("the store has lost what it had of the volume")
-
-// isThere makes sure that the store still has what it had.
-func (s *session) isThere(info pack.Info) error {
+	defer s.line.changed.notify()
 	s.mu.Lock()
-	last := s.mu.stored
-	s.mu.Unlock()
-	if last == (pack.Name{}) {
-		return nil
+	defer s.mu.Unlock()
+	if f.stored = true; f != s.mu.flights[0] {
+		return
 	}
-	_, err := s.store.Get(s.a.ctx, last.Key(info.Cluster, info.Volume, pack.Log), 0, 1)
-	if errors.Is(err, block.NotFound) {
-		return errEmptied
+	for len(s.mu.flights) > 0 && s.mu.flights[0].stored {
+		s.advanceLocked()
 	}
-	return err
+	s.sendReportLocked()
+	s.dispatchLocked()
 }
 
-// compareStep is how much of a stored pack isOurs reads at a time.
+// advanceLocked makes the first flight the head.
+func (s *session) advanceLocked() {
+	f := s.mu.flights[0]
+	s.mu.flights = slices.Delete(s.mu.flights, 0, 1)
+	size, head, st := block.ByteCount(len(f.object)), &s.mu.head, &s.mu.status
+	s.mu.onTheWay -= size
+	s.mu.sizes[f.name] = size
+	st.Packs, st.Stored = st.Packs+1, st.Stored+size
+	head.Pack, head.Digest, s.mu.highest = client.PackOf(f.name), record.Digest(f.digest), f.moments[len(f.moments)-1].Number
+	for i := range f.moments {
+		if m := &f.moments[i]; m.Lacks == "" {
+			head.Point, st.Saved = client.PointOf(*m), m.Taken()
+			s.mu.repairs.settle(m.Number)
+		}
+	}
+	if s.mu.taking.landed(f.moments) {
+		poke(s.looks)
+	}
+	switch {
+	case len(s.mu.flights) > 0:
+		s.mu.since = s.mu.flights[0].began
+	case s.idleLocked():
+		s.mu.since = time.Time{}
+	default:
+		s.mu.since = f.ended
+	}
+}
+
+// compareStep is how much of a stored pack isStored reads at a time.
 const compareStep = 8 * block.MiB
 
-// isOurs compares what the store has under a pack's name with the pack. It compares every
-// byte: the checksums in the trailer do not identify the data (L8).
-func (s *session) isOurs(info pack.Info, object []byte) error {
-	key := info.Name.Key(info.Cluster, info.Volume, pack.Log)
+// isStored reports whether the store has object under key. It compares every byte: the checksums
+// in the trailer do not identify the data (L8).
+func (s *session) isStored(key objstore.Key, object []byte) (bool, error) {
 	offset := block.ByteCount(0)
 	for want := range slices.Chunk(object, int(compareStep)) {
-		var got []byte
-		err := s.again(s.a.ctx, "reading a pack back", func() (err error) {
-			got, err = s.store.Get(s.a.ctx, key, offset, block.ByteCount(len(want)))
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		if !bytes.Equal(got, want) {
-			return block.Errorf(block.Mismatch, "%s has another object under the name of a pack of ours, %s: does another cluster use it?", s.store, key)
+		got, err := s.store.Get(s.uploads, key, offset, block.ByteCount(len(want)))
+		switch {
+		case errors.Is(err, block.Corrupt): // it is shorter
+			return false, nil
+		case errors.Is(err, block.NotFound):
+			return false, block.Wrap(block.Unavailable, err, "%s reported that %s exists", s.store, key)
+		case err != nil || !bytes.Equal(got, want):
+			return false, err
 		}
 		offset += block.ByteCount(len(want))
 	}
-	return nil
+	return true, nil
 }

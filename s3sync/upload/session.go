@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/journal"
@@ -17,76 +17,114 @@ import (
 	"github.com/sextantdisk/sextant/volume"
 )
 
-// session is the backup of one volume to one store, as long as this gateway has it.
+const (
+	// patience is how long a single request is retried while a history is read.
+	patience = time.Minute
+	// refusedPause is the pause after an error that needs an operator.
+	refusedPause = time.Minute
+	// commitAttempts bounds the attempts to commit the last head of a closed volume. If they all
+	// fail, the record keeps owing an upload.
+	commitAttempts = 5
+)
+
+// session uploads one volume to one store.
 type session struct {
 	a      *Archive
-	number uint64 // those that begin later have higher ones
 	line   *line
 	store  objstore.Store
 	tap    uplink.Volume
 	log    *slog.Logger
 	build  *pack.Builder
-	thrift thrift // its own
-	puts   sync.WaitGroup
-	room   chan struct{}   // has a place for each pack that may be on its way
-	before <-chan struct{} // closed when all is stored that this gateway had of the volume before
-	done   chan struct{}   // closed when all is stored
-	asks   chan struct{}   // has a token when a moment is to be taken for somebody
-	looks  chan struct{}   // has a token when it is to be looked for holes
-	behind *written        // where the packs end of which the store has lost some; nil: it has lost none
-	ctx    context.Context //nolint:containedctx // ends with the volume
-	over   context.CancelFunc
+	thrift thrift
+
+	// self names its packs and manifests. It is set when the session begins.
+	self record.Session
+
+	first   bool         // of its line
+	lost    objstore.Key // what the previous session found to be lost, if anything
+	earlier []*session   // of the same volume, still uploading when this one started
+
+	puts  sync.WaitGroup
+	done  chan struct{} // closed when the session makes no more requests
+	asks  chan struct{} // wakes run
+	looks chan struct{} // wakes watch
+	retry chan struct{} // ends the pause after a refusal
+
+	ctx     context.Context //nolint:containedctx // ends with the volume, or when the session is replaced
+	over    context.CancelFunc
+	uploads context.Context //nolint:containedctx // outlives ctx, until the remaining packs are useless
+	abort   context.CancelFunc
 
 	mu struct {
 		sync.Mutex
-		journal  *journal.Journal // nil until the store has told where the history ends
-		taken    []volume.Records // since the last moment: the journal refers to their memory
-		drafted  []volume.Records // of the moments that wait for a pack
-		began    time.Time        // when the first of these was taken
+		generation record.Generation
+		hasRecord  bool             // generation is valid
+		record     record.Record    // as Begin returned it
+		journal    *journal.Journal // nil until the session has begun
+		reset      bool             // it began with a reset
+		left       time.Time        // the last complete restore point before that
+
+		taken   []volume.Records // since the last restore point: the journal refers to their memory
+		drafted []volume.Records // of the restore points that wait for a pack
+		began   time.Time        // when the first of those was taken
+		newest  time.Time        // when the last restore point was taken
+		moment  pack.MomentNumber
+		// incomplete is set if the last restore point that was packed is incomplete.
+		incomplete bool
+
+		flights  []*flight // packs after the head, in order
 		onTheWay block.ByteCount
-		flying   []time.Time // the first moments of packs that are on their way
-		since    time.Time   // see Status
+		head     record.Head
+		highest  pack.MomentNumber             // the last restore point in the head
+		sizes    map[pack.Name]block.ByteCount // of the stored packs that are not compacted yet
+		since    time.Time                     // see Status
+
+		placed   map[block.PGIndex]bool
 		catching map[block.PGIndex]bool
-		rests    map[block.PGIndex]time.Time // until when those rest that did not catch up
-		met      bool                        // the journal knows all groups that were there at the opening
-		had      bool                        // the volume was surely ours until its last moment
-		last     bool                        // its last moment was taken
-		taking   taking
-		newest   pack.Name
-		stored   pack.Name // the last pack that the store has taken, or had at first
-		whole    pack.Name // the last one before which the store has taken all
-		written  written
-		bridged  bool      // a hole lies behind us, or there is none
-		left     time.Time // the last moment before that hole
-		lost     bool      // a pack was not stored
-		emptied  bool      // the store has lost what it had
-		refused  string    // what the store has said when it was logged last
-		status   Status
+		rests    map[block.PGIndex]time.Time // when groups that failed to catch up try again
+		repairs  repairs
+		met      bool // the journal knows all groups that existed at the opening
+
+		last    bool // no more restore points are taken
+		drained bool // the last one included everything committed
+		had     bool // the volume was this gateway's until then
+
+		taking       taking
+		trouble      error // why readers may not reach the head
+		troubleSince time.Time
+		refused      string // the last refusal that was logged
+		status       Status
 	}
 }
 
-// Status is how the backup of a volume does.
+// Status is the state of a volume's backup.
 type Status struct {
 	Volume block.VolumeID
 	Name   string
-	Store  string // where it is stored
-	// Saved is the last moment that can be restored; the zero time: this gateway has stored none.
+	Store  string // the store's address
+	// Saved is the time of the newest restorable point that this session has stored, or zero.
 	Saved time.Time
-	// Since is from when on what was written may not be there yet; the zero time: all is.
+	// Since is the time from which writes may be missing from the store, or zero if none are.
 	Since time.Time
-	// Waiting is how much data is not stored yet, Behind how many groups wait to be read anew.
+	// Waiting is how much data is not stored yet. Behind is how many groups are catching up.
 	Waiting block.ByteCount
 	Behind  int
-	Stored  block.ByteCount // in packs, since the volume was opened
+	Stored  block.ByteCount // in packs, since the session began
 	Packs   int
-	Err     error // what the store has said last, if it refuses
+	Err     error // why the backup is waiting, if it is
 }
 
 func newSession(a *Archive, l *line, to objstore.Store) *session {
 	info := l.tap.Volume()
-	s := &session{a: a, line: l, store: to, tap: l.tap, log: a.cfg.Logger.With("volume", info.Name), build: pack.NewBuilder(), room: make(chan struct{}, putsAtOnce), done: make(chan struct{}), asks: make(chan struct{}, 1), looks: make(chan struct{}, 1)}
-	s.ctx, s.over = context.WithCancel(a.ctx)
-	s.mu.catching, s.mu.rests = map[block.PGIndex]bool{}, map[block.PGIndex]time.Time{}
+	s := &session{
+		a: a, line: l, store: to, tap: l.tap, log: a.cfg.Logger.With("volume", info.Name), build: pack.NewBuilder(),
+		done: make(chan struct{}), asks: make(chan struct{}, 1), looks: make(chan struct{}, 1), retry: make(chan struct{}, 1),
+	}
+	s.uploads, s.abort = context.WithCancel(a.ctx)
+	s.ctx, s.over = context.WithCancel(s.uploads)
+	s.mu.placed, s.mu.catching = map[block.PGIndex]bool{}, map[block.PGIndex]bool{}
+	s.mu.rests, s.mu.repairs.unread = map[block.PGIndex]time.Time{}, map[block.PGIndex][]blocks{}
+	s.mu.sizes = map[pack.Name]block.ByteCount{}
 	s.mu.status = Status{Volume: info.ID, Name: info.Name, Store: to.String()}
 	s.mu.since = a.cfg.Clock.Now()
 	return s
@@ -96,42 +134,146 @@ func (s *session) place() view.Volume {
 	return view.Volume{Store: objstore.Patient(s.store, s.a.cfg.Clock, patience, nil), Cluster: s.tap.Cluster(), ID: s.tap.Volume().ID}
 }
 
-// again asks the store until it answers, or until ctx ends.
-func (s *session) again(ctx context.Context, what string, do func() error) error {
-	for told := false; ; {
+// run begins the session and takes restore points until it is over. It then stores the remaining
+// packs, and reports whether it has committed the final flag.
+func (s *session) run() (final bool) {
+	defer s.abort()
+	defer s.releaseAll()
+	if s.resume() != nil {
+		return false
+	}
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(s.curate)
+	background.Go(s.watch)
+	for s.ctx.Err() == nil {
+		s.moment()
+		asked := s.asked()
+		if asked || s.due() { // the regular renewal might come only after the next restore point
+			_ = s.tap.Confirm() // if it fails, the pack waits for the next renewal
+		}
+		s.packUp(false)
+		if !asked && s.idle() {
+			s.tap.Sleep(s.ctx.Done(), s.wanted)
+		}
+		select {
+		case <-s.ctx.Done():
+		case <-s.asks:
+		case <-s.a.cfg.Clock.After(momentEvery):
+		}
+	}
+	s.packUp(true)
+	s.puts.Wait()
+	return s.finish()
+}
+
+// finish commits the last head of a volume that was closed in good order, with the final flag if
+// every acknowledged write is in a stored, complete restore point (K33).
+func (s *session) finish() (final bool) {
+	s.mu.Lock()
+	r, had := s.reportLocked(), s.mu.had
+	r.Final = s.mu.drained && s.idleLocked() && !s.mu.incomplete && len(s.mu.flights) == 0 && s.mu.trouble == nil
+	s.mu.Unlock()
+	if !had || r.Generation == 0 {
+		return false
+	}
+	for attempt := 1; s.uploads.Err() == nil; attempt++ {
+		rec, err := s.a.cfg.Uplink.Records.Commit(s.uploads, r)
+		if !errors.Is(err, block.Unavailable) || attempt == commitAttempts {
+			return err == nil && r.Final && rec.Final
+		}
+		s.sleep(s.uploads, time.Second, nil)
+	}
+	return false
+}
+
+func (s *session) reportLocked() record.Report {
+	return record.Report{
+		Generation: s.mu.generation, Volume: s.mu.status.Volume, Session: s.self,
+		Head: s.mu.head, Highest: s.mu.highest, Repaired: s.mu.repairs.done,
+	}
+}
+
+// generation returns that of the volume's record, or 0 if the cluster keeps no records.
+func (s *session) generation() record.Generation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.generation
+}
+
+// sendReportLocked queues the session's progress for the agent's next poll.
+func (s *session) sendReportLocked() {
+	if s.mu.generation != 0 && s.uploads.Err() == nil {
+		s.a.cfg.Uplink.Cluster.Report(s.reportLocked())
+	}
+}
+
+// commit commits the head now, if the cluster keeps records.
+func (s *session) commit(ctx context.Context) error {
+	s.mu.Lock()
+	r := s.reportLocked()
+	s.mu.Unlock()
+	if r.Generation == 0 {
+		return nil
+	}
+	_, err := s.a.cfg.Uplink.Records.Commit(ctx, r)
+	if errors.Is(err, block.Fenced) {
+		s.line.restart(s, "")
+	}
+	return err
+}
+
+// outdated reports whether the generation has changed since the session read its record.
+func (s *session) outdated() bool {
+	now := s.a.cfg.Uplink.Cluster.Generation()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.hasRecord && now > s.mu.generation
+}
+
+// sleep returns after d, when ctx ends, or when wake receives.
+func (s *session) sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	t := s.a.cfg.Clock.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-t.C():
+	}
+}
+
+// poke wakes the goroutine that receives from c, without blocking.
+func poke(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// again calls do until it succeeds or ctx ends. It passes the result of each attempt to note.
+func (s *session) again(ctx context.Context, what string, note func(error), do func() error) error {
+	for logged := false; ; {
 		err := objstore.Again(ctx, s.a.cfg.Clock, func(err error) {
-			s.note(err)
-			if !told {
-				told = true
-				s.log.Warn("the backup's store does not answer; writes go on, and the backup waits", "doing", what, "err", err)
+			note(err)
+			if !logged {
+				logged = true
+				s.log.Warn("the backup is waiting; writes continue", "doing", what, "err", err)
 			}
 		}, do)
-		s.note(err)
-		if err == nil || ctx.Err() != nil || errors.Is(err, errEmptied) || errors.Is(err, block.Exists) || errors.Is(err, block.Corrupt) || errors.Is(err, block.Version) {
+		note(err)
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		if s.news(err) {
-			s.log.Error("the backup's store refuses; writes go on without a backup", "doing", what, "err", err)
+			s.log.Error("the backup has stopped; writes continue without one", "doing", what, "err", err)
 		}
-		select { // a person has to see to it
-		case <-ctx.Done():
+		if s.sleep(ctx, refusedPause, s.retry); ctx.Err() != nil {
 			return err
-		case <-s.a.cfg.Clock.After(refusedPause):
 		}
 	}
 }
 
-// beforeWithin is how long a session waits for the one before. What it does not wait for is
-// taken from the segments.
-const beforeWithin = 10 * time.Second
-
-// patience is how long a single request is repeated while a history is read.
-const patience = time.Minute
-
-// refusedPause is how often it is tried again what a person has to mend first.
-const refusedPause = time.Minute
-
-// news reports whether the store refuses for another reason than the last one that was logged.
+// news reports whether err differs from the last refusal that was logged.
 func (s *session) news(err error) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,126 +288,42 @@ func (s *session) note(err error) {
 	s.mu.Unlock()
 }
 
-// run takes the backup up where the store's history ends, and goes on until the volume has ended
-// and its last pack is stored.
-func (s *session) run() {
-	defer close(s.done)
-	defer s.finish()
-	defer s.releaseAll()
-	if err := s.resume(); err != nil {
-		if s.a.ctx.Err() == nil && s.ctx.Err() == nil {
-			s.log.Error("the volume gets no backup", "err", err)
-			s.note(err)
-			s.tap.End()
-			<-s.ctx.Done()
-		}
-		return
-	}
-	for s.ctx.Err() == nil {
-		s.moment()
-		asked := s.asked()
-		if asked || s.due() { // a renewal by itself would hardly come between this moment and the next
-			_ = s.tap.Confirm() // if it fails the pack waits for the next renewal
-		}
-		s.packUp(false)
-		if !asked && s.idle() {
-			s.tap.Sleep(s.ctx.Done(), s.asked)
-		}
-		select {
-		case <-s.ctx.Done():
-		case <-s.asks:
-		case <-s.a.cfg.Clock.After(momentEvery):
-		}
-	}
-	s.packUp(true)
-}
-
-// finish waits until all is stored, and notes where the next session can go on.
-func (s *session) finish() {
-	s.puts.Wait()
-	s.mu.Lock()
-	newest, whole := s.mu.newest, !s.mu.lost && s.a.ctx.Err() == nil
-	emptied, last := s.mu.emptied, s.mu.written
-	s.mu.Unlock()
-	if emptied {
-		s.line.beginAnew(s, last)
-	}
-	if whole && newest != (pack.Name{}) {
-		s.line.ended(s.store, newest)
-	}
-}
-
-// due reports whether what waits is old enough to be stored.
+// due reports whether the waiting restore points are old enough to be stored, and could be.
 func (s *session) due() bool {
 	every := s.line.every()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.journal != nil && s.mu.journal.Drafted() && s.a.cfg.Clock.Now().Sub(s.mu.began) >= every
+	return s.mu.journal.Drafted() && len(s.mu.flights) < putsAtOnce && s.a.cfg.Clock.Now().Sub(s.mu.began) >= every
 }
 
-// idle reports whether nothing is to be done before something is written.
+// idle reports whether there is nothing to take or pack until a client writes.
 func (s *session) idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j := s.mu.journal
-	return s.mu.met && j.Quiet() && !j.Drafted() && len(j.Unready()) == 0
+	return s.idleLocked()
 }
 
-// resume makes the journal.
-func (s *session) resume() error {
-	select { // the packs of the session before are a part of the history
-	case <-s.before:
-	case <-s.ctx.Done():
-	case <-s.a.cfg.Clock.After(beforeWithin):
-	}
-	var end view.End
-	err := s.again(s.ctx, "looking where the history ends", func() (err error) {
-		end, err = view.FindEnd(s.ctx, s.place())
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	info := s.tap.Volume()
-	writer := s.line.writer
-	goesOn := end.Name == s.line.went(s.store) || s.behind != nil && end.Name.Epoch == info.Epoch && end.Name.Writer == writer
-	if last, copied := s.line.copied(end.Name); copied && !goesOn {
-		s.behind, goesOn = &last, true
-	}
-	if end.Name.Epoch >= info.Epoch && !goesOn {
-		return block.Errorf(block.Held, "%s has a backup of epoch %d of volume %s, which has only reached epoch %d: the metadata service has gone back, or another cluster is a copy of this one and uses the same store. Nothing is stored before that is settled",
-			s.store, end.Name.Epoch, info.Name, info.Epoch)
-	}
+func (s *session) idleLocked() bool {
+	j := s.mu.journal
+	return s.mu.met && j.Quiet() && !j.Drafted() && len(j.Unready()) == 0 && len(s.mu.repairs.unread) == 0 && !s.mu.repairs.due
+}
+
+// wanted reports whether a caller waits for a restore point or a repair.
+func (s *session) wanted() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.last {
-		return block.Errorf(block.Closed, "volume %s was closed", info.Name)
-	}
-	s.mu.stored, s.mu.whole, s.mu.bridged = end.Stored, end.Name, true
-	if s.behind == nil && (end.Cut || end.Lost && !end.Whole.IsZero()) {
-		s.behind = &written{end.Name, end.Moment, end.Time}
-	}
-	if b := s.behind; b != nil && (end.Lost || end.Name != b.name) {
-		s.mu.whole, s.mu.bridged, s.mu.left = pack.Name{}, false, end.Whole
-		end = b.follow(end)
-	}
-	s.mu.written = written{end.Name, end.Moment, end.Time}
-	s.mu.journal = journal.New(journal.Config{
-		Cluster: s.tap.Cluster(), Volume: info.ID, GroupSize: info.Geometry.PGSize, Epoch: info.Epoch, Writer: writer,
-		Follows: end.Name, Moment: end.Moment, Time: end.Time, Lacks: end.Lacks, Positions: end.Positions,
-	})
-	return nil
+	return s.mu.taking.asked != 0 || !s.idleLocked()
 }
 
-// Last takes what is left before the volume is closed.
+// Last takes the remaining records before the volume is closed.
 func (s *session) Last() {
-	s.moment()
+	drained := s.moment()
 	s.mu.Lock()
-	s.mu.last = true
+	s.mu.last, s.mu.drained = true, drained
 	s.mu.Unlock()
 }
 
-// Over ends the session, but for what is to be stored.
+// Over stops taking restore points. Those already taken are still stored.
 func (s *session) Over(had bool) {
 	s.mu.Lock()
 	s.mu.had, s.mu.last = had, true
@@ -273,28 +331,21 @@ func (s *session) Over(had bool) {
 	s.over()
 }
 
-// landedLocked notes that a pack was stored.
-func (s *session) landedLocked(first, last time.Time) {
-	s.mu.flying = slices.DeleteFunc(s.mu.flying, first.Equal)
-	j := s.mu.journal
-	switch {
-	case len(s.mu.flying) > 0:
-		s.mu.since = slices.MinFunc(s.mu.flying, time.Time.Compare)
-	case s.mu.met && j.Quiet() && !j.Drafted() && len(j.Unready()) == 0:
-		s.mu.since = time.Time{}
-	default:
-		s.mu.since = last
-	}
-}
-
 func (s *session) status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.mu.status
-	st.Waiting = s.mu.onTheWay
-	st.Since = s.mu.since
-	if !s.mu.left.IsZero() && (!s.mu.bridged || st.Saved.IsZero()) {
-		st.Since = s.mu.left
+	st.Waiting, st.Since = s.mu.onTheWay, s.mu.since
+	for _, f := range s.mu.flights[:min(len(s.mu.flights), putsAtOnce)] {
+		if st.Err == nil {
+			st.Err = f.err
+		}
+	}
+	if s.mu.trouble != nil {
+		st.Err, st.Since = s.mu.trouble, earliest(st.Since, s.mu.troubleSince)
+	}
+	if st.Saved.IsZero() {
+		st.Since = earliest(st.Since, s.mu.left)
 	}
 	if j := s.mu.journal; j != nil {
 		st.Waiting += j.Bytes()
@@ -303,8 +354,16 @@ func (s *session) status() Status {
 	return st
 }
 
-// late tells for how long something has waited to be stored, and how many groups are behind. A
-// store that only takes what its disk has to spare is never late.
+// earliest returns the earlier of two times, ignoring a zero one.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// late returns how long data has waited to be stored, and how many groups are behind. A store that
+// uses only spare disk space is never late.
 func (s *session) late() (d time.Duration, behind int, ok bool) {
 	st := s.status()
 	switch {
@@ -321,7 +380,7 @@ func (s *session) releaseAll() {
 	defer s.mu.Unlock()
 	release(s.mu.taken)
 	release(s.mu.drafted)
-	s.mu.taken, s.mu.drafted = nil, nil
+	s.mu.taken, s.mu.drafted, s.mu.last = nil, nil, true
 }
 
 func release(all []volume.Records) {

@@ -1,9 +1,11 @@
 package upload
 
 import (
+	"maps"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/journal"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -11,43 +13,33 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// moment takes what was committed since the last one.
-func (s *session) moment() {
+// moment takes a restore point of what was committed since the last one, if anything was. It
+// returns false if it could not look.
+func (s *session) moment() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	j := s.mu.journal
 	if j == nil || s.mu.last || s.waitingLocked() > s.a.cfg.Uplink.WaitingBytes {
-		return // what the gateway's memory lets go meanwhile comes from the segments later (K6)
+		return false // records that the gateway drops meanwhile are read from the segments later (K6)
 	}
-	cut := s.tap.Cut()
-	s.tap.Groups(s.mu.met && len(j.Unready()) == 0, func(i block.PGIndex, open bool, end block.LSN) {
-		j.Placed(i)
-		if open {
-			if state, _ := j.State(i); state == journal.Unopened && s.tap.Again() {
-				if end = s.tap.Keep(i); end == 0 { // what came before it was not kept for a backup
-					return
-				}
-			}
-			j.Opened(i, end)
-			s.takeLocked(i, cut.UpTo)
-		}
-	})
-	s.mu.met = true
+	cut, at := s.cut()
+	s.takeAllLocked(cut.UpTo)
 	wanted := s.mu.taking.asked != 0 && s.mu.taking.moment == 0
-	if j.Quiet() && !wanted {
-		if !j.Drafted() && s.mu.onTheWay == 0 && len(j.Unready()) == 0 {
+	if j.Quiet() && !wanted && !s.mu.repairs.due {
+		if s.idleLocked() && len(s.mu.flights) == 0 {
 			s.mu.since = time.Time{}
 		}
-		return
+		return true
 	}
 	if s.mu.since.IsZero() {
 		s.mu.since = cut.Wall
 	}
-	if s.mu.drafted == nil {
+	if !j.Drafted() {
 		s.mu.began = cut.Wall
 	}
 	j.Below(s.below(cut.Origin))
-	m := j.Moment(cut.Now, cut.Wall, cut.UpTo, cut.Size)
+	m := j.Moment(cut.Now, at, cut.UpTo, cut.Size)
+	s.mu.moment, s.mu.newest, s.mu.repairs.due = m.Number, cut.Wall, false
 	if wanted {
 		s.mu.taking.moment = m.Number
 	}
@@ -56,6 +48,78 @@ func (s *session) moment() {
 	if m.Lacks != "" {
 		s.log.Debug("a moment does not count", "number", uint64(m.Number), "why", m.Lacks)
 	}
+	return true
+}
+
+// labelWithin bounds the time between reading the cluster's clock and cutting the log (K1).
+const labelWithin = 10 * time.Millisecond
+
+// cut cuts the volume's log, and returns the cluster's time of the cut (K35).
+func (s *session) cut() (volume.Cut, time.Time) {
+	for cluster := s.a.cfg.Uplink.Cluster; ; {
+		before, known := cluster.Now()
+		c := s.tap.Cut()
+		if !known || mutant.On(mutant.GatewayClock) {
+			return c, c.Wall
+		}
+		if after, _ := cluster.Now(); after.Sub(before).Abs() < labelWithin {
+			return c, before
+		}
+	}
+}
+
+// takeAllLocked takes what each group has committed up to an LSN.
+func (s *session) takeAllLocked(upTo block.LSN) {
+	j := s.mu.journal
+	// Asked first: a fill places groups, so only one that has ended leaves the list complete.
+	lazy := s.tap.Lacks()
+	all := !s.mu.met || len(j.Unready()) > 0 || len(s.mu.repairs.unread) > 0
+	s.tap.Groups(!all, func(i block.PGIndex, open bool, end block.LSN) {
+		j.Placed(i)
+		if s.mu.placed[i] = true; !open {
+			return
+		}
+		// After an earlier session or a pause, the records in memory no longer start at the opening.
+		if state, _ := j.State(i); state == journal.Unopened && (!s.first || s.tap.Again()) {
+			if end = s.tap.Keep(i); end == 0 {
+				return
+			}
+		}
+		if j.Opened(i, end); len(s.mu.repairs.unread[i]) > 0 {
+			j.Lost(i)
+		}
+		s.takeLocked(i, upTo)
+	})
+	if s.mu.met = true; !all {
+		return
+	}
+	for _, i := range j.Unready() {
+		if !s.mu.placed[i] {
+			s.clearLocked(i, lazy)
+		}
+	}
+	// No new restore point reads the damaged blocks of a group that is not placed.
+	maps.DeleteFunc(s.mu.repairs.unread, func(i block.PGIndex, _ []blocks) bool { return !s.mu.placed[i] })
+}
+
+// clearLocked overwrites a group that the history has but the volume does not. Otherwise another
+// cluster's blocks would show through in new restore points (K39).
+func (s *session) clearLocked(i block.PGIndex, lazy bool) {
+	switch {
+	case s.mu.catching[i]:
+	case mutant.On(mutant.ResetSkipsUnplaced):
+		s.mu.journal.Unplaced(i)
+	case lazy: // the origin may have data there
+		s.catchUpLocked(i)
+	default:
+		s.mu.journal.Read(i, 0, s.zeroes())
+		s.mu.journal.Unplaced(i)
+	}
+}
+
+// zeroes is the change that zeroes a whole group.
+func (s *session) zeroes() []journal.Change {
+	return []journal.Change{{Count: block.Count(s.tap.Volume().Geometry.PGSize / block.Size), Kind: pack.Zero}}
 }
 
 // below is what has the blocks that the volume lacks, or why it cannot be named.
@@ -66,7 +130,7 @@ func (s *session) below(o *metadata.Origin) (*pack.Origin, string) {
 	case o.Loose || o.Store != s.store.String():
 		return nil, "the volume takes its data over still, and nothing keeps that for it"
 	}
-	return &pack.Origin{Cluster: o.Cluster, Volume: o.Volume, Moment: o.Moment}, ""
+	return &pack.Origin{Cluster: o.Cluster, Volume: o.Volume, Moment: o.Moment, Time: o.Time, LSN: o.LSN}, ""
 }
 
 func (s *session) waitingLocked() block.ByteCount { return s.mu.onTheWay + s.mu.journal.Bytes() }

@@ -4,14 +4,20 @@ import (
 	"context"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/volume"
 )
 
 // Options configure an uploader. The zero value uploads without backup records.
 type Options struct {
-	// Cluster may be nil, which acts like a cluster that keeps no records.
+	// Records and Cluster are set together. Without them, the uploader acts as in a cluster that
+	// keeps no records.
+	Records Records
 	Cluster Cluster
+	// Bulk is the gateway's budget for bulk reads (K42). If it is nil, each compaction has its own.
+	Bulk *bulk.Reader
 	// Rand draws writer names and jitter. It must be safe for concurrent use. The default is
 	// math/rand/v2.Uint64.
 	Rand func() uint64
@@ -24,26 +30,23 @@ type Options struct {
 	PlanEvery time.Duration
 }
 
-// Blocks is a range of blocks in one group.
-type Blocks struct {
-	Group block.PGIndex
-	First block.Index
-	Count block.Count
-}
-
-// Control is the agent's access to the uploader. Repair and Reset need the volume to be open on
-// this gateway, and fail with NotFound otherwise. They fail with Closed if the session ends first.
+// Control is the agent's access to the uploader.
 type Control interface {
 	// Open starts the backup of a volume, like [volume.Archive.Opened].
 	Open(v Volume) volume.Backup
-	// Repair uploads blocks again (K39). It returns when they are in a complete restore point,
-	// and the head is committed.
-	Repair(ctx context.Context, id block.VolumeID, damaged []Blocks) error
-	// Reset restarts the volume's session, which reads the record again and performs the reset
-	// that it owes. It returns when the session has begun, which is long before the upload ends.
-	Reset(ctx context.Context, id block.VolumeID) error
-	// Wait blocks until the sessions of a closed volume have ended, and reports whether the
-	// last one committed the final flag (K33). Call it after closing the volume; the answer is
-	// kept until the volume is opened again, or for a minute.
+	// Repair performs the repair that an open volume's record owes (K39), and returns when the
+	// result is committed. A reset uploads the whole volume first. Error kinds: NotFound if the
+	// volume is not open here; Closed if its backup ends.
+	Repair(ctx context.Context, id block.VolumeID) error
+	// Wait blocks until the sessions of a closed volume have ended, and reports whether the last
+	// one committed the final flag (K33). The answer is kept until the volume is opened again, or
+	// for at least a minute.
 	Wait(ctx context.Context, id block.VolumeID) (final bool, err error)
+	// Closing returns the closed volumes whose sessions are still uploading.
+	Closing() []block.VolumeID
+	// Fenced stops a session whose reports were refused. If its volume is open, another begins.
+	Fenced(f record.Fenced)
+	// Refresh reads the plan and the generation now, and retries whatever was refused. It does not
+	// block.
+	Refresh()
 }

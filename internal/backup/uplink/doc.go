@@ -7,6 +7,6 @@
 //	                               │    ▼
 //	                               agent ◀──▶ metadata service
 //
-// It contains only types. They are here, and not in package upload, so that they do not become
+// The types are here, and not in package upload, so that they do not become
 // part of the module's public API.
 package uplink

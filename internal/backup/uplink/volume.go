@@ -60,7 +60,9 @@ type Segments interface {
 	// Changed returns the first block of each leaf (wire.LeafBlocks) that changed in
 	// (after, upTo].
 	Changed(ctx context.Context, i block.PGIndex, after block.LSN) (leaves []block.Index, upTo block.LSN, err error)
-	// Read reads up to block.MaxRecordBlocks, and returns the LSN at which it read them.
+	// Read reads up to block.MaxRecordBlocks, and returns the LSN at which it read them. A
+	// group that is not placed is read from the origin. Error kinds: Corrupt or NotFound if the
+	// blocks are lost; Unavailable.
 	Read(i block.PGIndex, first block.Index, data []byte) (at block.LSN, err error)
 }
 

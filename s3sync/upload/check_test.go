@@ -1,0 +1,28 @@
+package upload
+
+import (
+	"testing"
+	"time"
+
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+// A store is checked every few minutes only for volumes that were written to.
+func TestIdleVolumesCostLittle(t *testing.T) {
+	now, head := time.Duration(0), pack.Name{Epoch: 1, Number: 1}
+	var r rounds
+	day := func(writes bool) (checks int) {
+		for range 24 * time.Hour / checkEvery {
+			if now += checkEvery; writes {
+				head.Number++
+			}
+			if r.due(now, head) {
+				checks++
+			}
+		}
+		return checks
+	}
+	if busy, idle := day(true), day(false); busy != 24*12 || idle != 24 {
+		t.Errorf("%d checks a day while clients write, and %d otherwise", busy, idle)
+	}
+}

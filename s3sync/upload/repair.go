@@ -1,0 +1,128 @@
+package upload
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+// repairs is a session's work on the damage that the volume's record lists (K39).
+type repairs struct {
+	// accepted is the last damage report that the session is working on. done is the last one
+	// that the head's complete restore point has repaired.
+	accepted, done record.DamageNumber
+	unread         map[block.PGIndex][]blocks // still to be read from the volume
+	// after is the last restore point that may lack repaired blocks. due is set until a later
+	// one is taken.
+	after pack.MomentNumber
+	due   bool
+	err   error // why some blocks could not be read
+}
+
+// blocks is a range within a group.
+type blocks struct{ first, end block.Index }
+
+// acceptLocked starts on the damage that the session has not accepted yet. Without read, a reset
+// that has just begun uploads the damaged blocks anyway.
+func (s *session) acceptLocked(damage []record.Damage, read bool) {
+	r := &s.mu.repairs
+	if r.err != nil && len(r.unread) == 0 {
+		r.accepted, r.err = r.done, nil // try again
+	}
+	geometry := block.Geometry{Size: s.tap.Cut().Size, PGSize: s.tap.Volume().Geometry.PGSize}
+	before := r.accepted
+	for _, d := range damage {
+		if d.Repaired || d.Number <= before {
+			continue
+		}
+		r.accepted, r.after, r.due = max(r.accepted, d.Number), s.mu.moment, true
+		s.mu.since = earliest(s.mu.since, s.a.cfg.Clock.Now())
+		for _, e := range d.Extents {
+			if !read || e.Offset >= geometry.Size {
+				continue
+			}
+			geometry.Split(block.Offset(e.Offset), min(e.Length, geometry.Size-e.Offset), func(p block.Piece) {
+				r.unread[p.PG] = append(r.unread[p.PG], blocks{block.Index(p.Start / block.Size), block.Index((p.Start + p.Length + block.Size - 1) / block.Size)})
+			})
+		}
+	}
+}
+
+// needsReset reports whether damage after the report accepted can be repaired only by a reset.
+func needsReset(damage []record.Damage, accepted record.DamageNumber) bool {
+	for _, d := range damage {
+		if !d.Repaired && d.Number > accepted && len(d.Extents) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// repair repairs damage, and commits the head that has the result. It returns false if that takes a
+// reset, which only a new session can begin.
+func (s *session) repair(ctx context.Context, rec *record.Record) (bool, error) {
+	owed := rec.Repair().UpTo
+	r := &s.mu.repairs
+	s.mu.Lock()
+	reset := needsReset(rec.Damage, r.accepted)
+	if !reset {
+		s.acceptLocked(rec.Damage, true)
+	}
+	s.mu.Unlock()
+	if reset {
+		return false, nil
+	}
+	s.tap.Wake()
+	err := s.line.changed.await(ctx, func() (bool, error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		switch {
+		case r.done >= owed:
+			return true, nil
+		case s.ctx.Err() != nil:
+			return false, block.Errorf(block.Closed, "the backup session of volume %s has ended", s.mu.status.Name)
+		case len(r.unread) == 0:
+			return false, r.err
+		}
+		return false, nil
+	})
+	if err != nil {
+		return true, err
+	}
+	return true, s.commit(ctx)
+}
+
+// readRepairs reads the damaged blocks of a group. The group must be behind: a record taken during
+// the read would be overwritten by older data.
+func (s *session) readRepairs(i block.PGIndex) {
+	r := &s.mu.repairs
+	s.mu.Lock()
+	ranges := r.unread[i]
+	s.mu.Unlock()
+	if len(ranges) == 0 {
+		return
+	}
+	var failed error
+	for _, b := range ranges {
+		for first := b.first; first < b.end && s.ctx.Err() == nil; first += block.Index(block.MaxRecordBlocks) {
+			failed = cmp.Or(failed, s.readBlocks(i, first, min(block.MaxRecordBlocks, block.Count(b.end-first)), false))
+		}
+	}
+	defer s.line.changed.notify()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r.err, r.after, r.due = cmp.Or(r.err, failed, s.ctx.Err()), s.mu.moment, true
+	if r.unread[i] = r.unread[i][len(ranges):]; len(r.unread[i]) == 0 {
+		delete(r.unread, i)
+	}
+}
+
+// settle records that the head has a complete restore point.
+func (r *repairs) settle(complete pack.MomentNumber) {
+	if len(r.unread) == 0 && r.err == nil && complete > r.after {
+		r.done = r.accepted
+	}
+}

@@ -1,0 +1,306 @@
+package upload
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/chain"
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/journal"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+)
+
+// earlierWithin is how long a session waits for an earlier one that makes no progress. Whatever
+// that one does not store is read from the segments again.
+const earlierWithin = 10 * time.Second
+
+// resume finds the end of the stored history, commits the session, and creates the journal. It
+// fails only when the session is over.
+func (s *session) resume() error {
+	defer s.line.changed.notify()
+	earlier := s.earlier
+	s.earlier = nil
+	for _, e := range earlier {
+		s.awaitDrain(e)
+		if e.line == s.line && s.ctx.Err() == nil { // line.wrote must not change any more
+			e.abort()
+			<-e.done
+		}
+	}
+	r := resumer{session: s, proven: s.lost != ""}
+	if err := s.again(s.ctx, "finding the end of the history", s.note, r.attempt); err != nil {
+		return err
+	}
+	for _, e := range earlier {
+		e.abort() // this session does not follow its remaining packs
+	}
+	return nil
+}
+
+// awaitDrain lets an earlier session store its packs, because their restore points exist nowhere
+// else. It waits as long as that makes progress, or waits for the same unreachable store.
+func (s *session) awaitDrain(e *session) {
+	for before := e.status(); ; {
+		s.mu.Lock()
+		s.mu.since = earliest(s.mu.since, before.Since)
+		s.mu.Unlock()
+		s.sleep(s.ctx, earlierWithin, e.done)
+		now := e.status()
+		outage := errors.Is(now.Err, block.Unavailable) && now.Store == s.store.String() && !e.outdated()
+		if s.ctx.Err() != nil || e.uploads.Err() != nil || !outage && now.Packs == before.Packs {
+			return
+		}
+		s.note(now.Err)
+		before = now
+	}
+}
+
+// readRecord returns the volume's record, or the zero Record if the cluster keeps none.
+func (s *session) readRecord(ctx context.Context) (record.Record, error) {
+	records := s.a.cfg.Uplink.Records
+	if records == nil {
+		return record.Record{}, nil
+	}
+	rec, cluster, err := records.Record(ctx, s.tap.Volume().ID)
+	if errors.Is(err, block.Version) || err == nil && !cluster.Active {
+		return record.Record{}, nil
+	}
+	return rec, err
+}
+
+// resumer is the state that the attempts to begin a session share.
+type resumer struct {
+	*session
+	doubt  suspicion
+	proven bool // a loss is established
+}
+
+// attempt begins the session, or returns why it cannot yet.
+func (r *resumer) attempt() error {
+	if err := r.ctx.Err(); err != nil {
+		return err
+	}
+	rec, err := r.readRecord(r.ctx)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	r.mu.generation, r.mu.hasRecord = rec.Generation, true
+	r.mu.Unlock()
+	var p start
+	if rec.Generation == 0 {
+		p, err = r.beginUnrecorded()
+	} else {
+		p, err = r.begin(rec)
+	}
+	if errors.Is(err, block.Stale) || errors.Is(err, block.Behind) {
+		return block.Wrap(block.Unavailable, err, "beginning the backup session")
+	}
+	if err != nil {
+		return err
+	}
+	r.self = p.self
+	if p.gap.To != (pack.Name{}) {
+		if p.gap.Reset {
+			r.log.Error("the backup cannot continue from its stored history; uploading the whole volume again", "backup", r.store.String(), "lost", string(p.found.Lost))
+		}
+		c, _ := r.curator()
+		if p.journal.Positions, err = c.Resume(r.ctx, p.found, p.gap); err != nil {
+			return err
+		}
+	}
+	return r.install(&p)
+}
+
+// begin surveys the store and commits a session with a new epoch and writer (K31).
+func (r *resumer) begin(rec record.Record) (start, error) {
+	o := &r.a.cfg.Uplink
+	rule := uplink.Rule(&rec)
+	reported := rule.Unreadable
+	found, err := r.survey(rule)
+	if err != nil {
+		return start{}, err
+	}
+	cluster, err := o.Cluster.Confirm(r.ctx, r.store)
+	if err != nil {
+		return start{}, err
+	}
+	if cluster.Generation != rec.Generation {
+		return start{}, block.Errorf(block.Stale, "the backup's store has changed")
+	}
+	if f := client.PackOf(found.Foreign); f != (record.Pack{}) && (rec.Judge(f) == record.Foreign || !rec.Repair().Reset) {
+		return start{}, r.reportForeign(rec, found.Foreign)
+	}
+	if found.Lost != "" && !slices.Contains(reported, found.Lost) {
+		within := lostAfter
+		if rec.Repair().Reset && !found.End.Resetting() { // the volume is uploaded again in any case
+			within = lostAfterUrgent
+		}
+		if !r.proves(found.Lost, within) {
+			return start{}, r.suspect(found.Lost)
+		}
+		// The debt is committed first, because Begin moves the head back to before the loss.
+		d := record.Damage{Object: string(found.Lost), Detail: "the object is missing or unreadable"}
+		if rec, err = o.Records.ReportDamage(r.ctx, rec.Generation, rec.Volume, d); err != nil {
+			return start{}, err
+		}
+	}
+	// An end that is superseded comes from the manifest of a reset, which arrived after a takeover.
+	wrote := r.line.wrote()
+	intact := found.Lost == "" && found.Foreign == pack.Name{} && (found.End.Name == pack.Name{} || rule.Judge(found.End.Name) == chain.Eligible)
+	reset := !intact || rec.Repair().Reset && !found.End.Resetting()
+	b := record.Begin{
+		Opening: r.tap.Volume().Epoch, Writer: record.Writer(max(1, o.Rand())), Follows: uplink.Head(&found.End),
+		Above: max(found.Epoch, wrote.name.Epoch), Reset: reset,
+	}
+	if found.ForeignBase { // its end must not become this cluster's head
+		b.Follows = rec.Head
+	}
+	began, err := o.Records.Begin(r.ctx, rec, b)
+	if err != nil {
+		return start{}, err
+	}
+	p := planStart(found, began.Session, wrote, rec.Highest, reset)
+	p.gap.Own, p.record, p.owed = rec.Head.Point.Number, began, rec.Damage
+	return p, nil
+}
+
+// beginUnrecorded surveys the store of a cluster that keeps no records. All sessions of the line
+// then write under the epoch of the opening, and readers accept only one writer per epoch (K9).
+func (r *resumer) beginUnrecorded() (start, error) {
+	self, wrote := record.Session{Epoch: r.tap.Volume().Epoch, Writer: r.line.writer}, r.line.wrote()
+	found, err := r.survey(&chain.Rule{Judge: func(n pack.Name) chain.Verdict {
+		if n.Epoch >= self.Epoch && client.PackOf(n).Session() != self {
+			return chain.Foreign
+		}
+		return chain.Eligible
+	}})
+	switch {
+	case err != nil:
+		return start{}, err
+	case found.Foreign != pack.Name{}:
+		return start{}, r.reportForeign(record.Record{}, found.Foreign)
+	case found.Lost != "" && !r.proves(found.Lost, lostAfterUrgent):
+		return start{}, r.suspect(found.Lost)
+	}
+	return planStart(found, self, wrote, 0, found.Lost != ""), nil
+}
+
+func (r *resumer) survey(rule *chain.Rule) (*chain.Survey, error) {
+	if r.lost != "" {
+		rule.Unreadable = append(rule.Unreadable, r.lost)
+	}
+	found, err := r.place().Survey(r.ctx, rule)
+	if err == nil && found.Lost == "" {
+		r.doubt = suspicion{}
+	}
+	return found, err
+}
+
+// proves reports whether an object has been missing for long enough to count as lost.
+func (r *resumer) proves(key objstore.Key, within time.Duration) bool {
+	r.proven = r.proven || r.doubt.proves(key, r.a.cfg.Clock.Elapsed(), within)
+	return r.proven
+}
+
+// reportForeign handles a pack of an unknown writer. Error kinds: Held if it stops the backup;
+// Unavailable if it does not, or not certainly.
+func (s *session) reportForeign(rec record.Record, foreign pack.Name) error {
+	advice := "Stop the other cluster, then set backup= to another prefix"
+	if err := s.tap.Confirm(); err != nil {
+		return block.Errorf(block.Unavailable, "pack %v has another writer, and this gateway may have lost the volume: %v", foreign, err)
+	}
+	if rec.Generation != 0 {
+		now, err := s.a.cfg.Uplink.Records.ReportForeign(s.ctx, rec, client.PackOf(foreign))
+		if err != nil {
+			return err
+		}
+		if now.Foreign == (record.Pack{}) { // after a claim, the record now owes a reset
+			return block.Errorf(block.Unavailable, "pack %v is not part of this cluster's history", foreign)
+		}
+		advice = "Stop the other cluster or give it another prefix, then run: sextant backup claim"
+	}
+	return block.Errorf(block.Held, "%s has pack %v of volume %s, which this cluster did not write. Either a copy of this cluster uses the same store, or the metadata service was restored to an earlier state. The volume has no usable backup until that is resolved. %s",
+		s.store, foreign, s.tap.Volume().Name, advice)
+}
+
+// start is how a session continues a history.
+type start struct {
+	found   *chain.Survey
+	self    record.Session
+	gap     chain.Gap // To is zero if there is none
+	journal journal.Config
+	record  record.Record   // after Begin; zero without records
+	owed    []record.Damage // before the survey
+}
+
+// planStart decides how a session continues a surveyed history. highest is the highest restore
+// point number that the cluster knows.
+func planStart(found *chain.Survey, self record.Session, wrote written, highest pack.MomentNumber, reset bool) start {
+	end := &found.End
+	p := start{found: found, self: self, journal: journal.Config{
+		Epoch: self.Epoch, Writer: pack.Writer(self.Writer), Follows: end.Name, Lacks: end.Incomplete, Positions: end.Positions,
+		Moment: max(end.Last, highest, wrote.moment), Time: end.Time,
+	}}
+	if wrote.time.After(end.Time) {
+		p.journal.Time = wrote.time
+	}
+	sameNames := client.PackOf(wrote.name).Session() == self
+	switch {
+	case sameNames && wrote.name != end.Name:
+		// Its missing packs may still arrive, so their names cannot be used again.
+		p.journal.Follows = wrote.name
+	case reset && !sameNames:
+		// The manifest names a pack of this session as compacted, which hides all older log packs
+		// from readers at once. That pack is never written.
+		p.journal.Follows = pack.Name{Epoch: self.Epoch, Number: 1, Writer: p.journal.Writer}
+	case reset:
+	case end.Name == pack.Name{} || p.journal.Moment == end.Last:
+		return p
+	}
+	// Without a reset, the store only lacks the newest restore points, as a copy of a store in
+	// use does. The session records the gap, and catches up from the stored positions.
+	p.journal.Moment = max(p.journal.Moment, end.Highest) + chain.Skip
+	p.journal.Lacks = true // a restore point is due even if no client writes
+	p.gap = chain.Gap{To: p.journal.Follows, Reset: reset, Next: p.journal.Moment + 1}
+	return p
+}
+
+// install creates the journal.
+func (s *session) install(p *start) error {
+	info, end, w := s.tap.Volume(), &p.found.End, s.line.wrote()
+	head := uplink.Head(end)
+	if p.journal.Follows != end.Name {
+		head = record.Head{Pack: client.PackOf(p.journal.Follows)}
+	}
+	if client.PackOf(w.name).Session() != p.self {
+		w.points = 0
+	}
+	if w.digest = pack.Digest(head.Digest); head.Pack.Session() == p.self {
+		w.name = p.journal.Follows
+	}
+	s.line.setWrote(w)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.last {
+		s.over()
+		return block.Errorf(block.Closed, "volume %s was closed", info.Name)
+	}
+	s.mu.record, s.mu.head, s.mu.highest = p.record, head, end.Last
+	s.mu.moment, s.mu.incomplete = p.journal.Moment, p.journal.Lacks
+	s.mu.reset = p.gap.Reset || slices.ContainsFunc(p.journal.Positions, func(x pack.Position) bool { return x.LSN == chain.Reset })
+	if s.mu.reset {
+		s.mu.left = earliest(earliest(end.Complete.Time, p.record.Head.Point.Time), s.mu.since)
+	}
+	p.journal.Cluster, p.journal.Volume, p.journal.GroupSize = s.tap.Cluster(), info.ID, info.Geometry.PGSize
+	s.mu.journal = journal.New(p.journal)
+	s.acceptLocked(p.owed, !p.gap.Reset)
+	return nil
+}
