@@ -77,8 +77,9 @@ func (c *Curator) Resume(ctx context.Context, s *chain.Survey, gap chain.Gap) ([
 	if err != nil {
 		return nil, err
 	}
-	if s.ForeignBase {
-		m.Gaps = append(m.Gaps, pack.Gap{After: last.Number, Before: gap.Next})
+	// If no restore point is left to mark in Lost, the gap alone shows Step that objects were cut off.
+	if s.ForeignBase || last.Number == 0 && s.Lost != "" && gap.Next != 0 {
+		m.Gaps, changed = append(m.Gaps, pack.Gap{After: last.Number, Before: gap.Next}), true
 	}
 	if last.Number != 0 && !slices.ContainsFunc(m.Lost, func(t time.Time) bool { return t.Equal(last.Time) }) {
 		m.Lost, changed = append(m.Lost, last.Time), true

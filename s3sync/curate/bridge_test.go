@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -186,6 +187,46 @@ func TestK23MergedPackIsLost(t *testing.T) {
 		}
 		if end, err = view.FindEnd(t.Context(), s.at); err != nil || end.Cut || end.Name != s.last {
 			t.Errorf("then a gateway goes on from %+v, %v", end, err)
+		}
+	}
+}
+
+// The oldest run is lost, so a reset cuts off the whole history.
+func TestK39CutOffObjectsStayForTheLongestRetention(t *testing.T) {
+	s := newStage(t)
+	s.all = 10 * 24 * time.Hour
+	for range 2 {
+		for i := range 3 {
+			s.write(byte(i+1), 4)
+		}
+		if err := s.step(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	runs, err := s.at.List(t.Context(), pack.Runs)
+	if err != nil || len(runs) != 2 {
+		t.Fatal(runs, err)
+	}
+	if err := s.at.Store.Delete(t.Context(), runs[1].Name.Key(s.at.Cluster, s.at.ID, pack.Runs)); err != nil {
+		t.Fatal(err)
+	}
+	found, err := s.at.Survey(t.Context(), &chain.Rule{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.moment += chain.Skip
+	if _, err := s.c.Resume(t.Context(), found, chain.Gap{To: s.last, Reset: true, Next: s.moment + 1}); err != nil {
+		t.Fatal(err)
+	}
+	s.write(9, 4)
+	for day := range 13 {
+		s.now = s.now.Add(24 * time.Hour)
+		if err := s.step(); err != nil {
+			t.Fatal(err)
+		}
+		left, err := s.at.List(t.Context(), pack.Runs)
+		if stays := slices.Contains(left, runs[0]); err != nil || day < 10 && !stays || day == 12 && stays {
+			t.Fatalf("on day %d the runs are %v, %v", day, left, err)
 		}
 	}
 }

@@ -553,7 +553,15 @@ func TestK5TimesRise(t *testing.T) {
 		if !m.Time.After(last) {
 			t.Errorf("a moment at %v follows one at %v", m.Time, last)
 		}
+		if !m.Taken().Equal(time.Unix(wall, 0)) {
+			t.Errorf("the clock read %d, and the restore point says %v", wall, m.Taken())
+		}
 		last = m.Time
+	}
+	// Two times with monotonic readings compare by those, whatever the wall clock has done.
+	now := time.Now()
+	if m := j.Moment(0, now, 5, block.MiB); m.Time != now.Round(0) {
+		t.Errorf("the restore point keeps a monotonic reading: %v", m.Time)
 	}
 }
 
