@@ -137,6 +137,7 @@ func (d *duties) checkUp(ctx context.Context) {
 			asked.Go(func() { d.examine(ctx, m, c) })
 		}
 		asked.Wait()
+		d.soft.clocks.keep(d.members())
 		select {
 		case <-ctx.Done():
 			return
@@ -149,8 +150,10 @@ func (d *duties) examine(ctx context.Context, m metadata.Member, c *metadata.Cli
 	ctx, cancel := context.WithTimeout(ctx, checkupEvery)
 	defer cancel()
 	agreed := metadata.LogIndex(d.raft.AppliedIndex())
+	asked := d.soft.clock.Elapsed()
 	info, err := c.ClusterInfo(ctx)
 	if err == nil && info.Cluster == d.id.cluster {
+		d.soft.clocks.hear(m.ID, info.Clock, asked)
 		d.checkup.hear(m.ID, time.Now(), info.Condition, agreed)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -146,7 +147,11 @@ func (a *agreement) otherLeader() (address string) {
 // apply is the one place where commands go to Raft, and where the state
 // machine's refusals come back (Response).
 func (a *agreement) apply(ctx context.Context, c *pb.Command) (applied, error) {
-	a.fsm.view(func(s *state.State) { s.Stamp(c) })
+	a.fsm.view(func(s *state.State) {
+		if s.Stamp(c); c.GetVersion() >= record.Level {
+			c.ClockNs = record.TimePB(a.wallTime(s.Ledger()))
+		}
+	})
 	if a.standalone != nil {
 		return a.standalone.apply(a.fsm, c)
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/sextantdisk/sextant/internal/backup/backuppb"
 	"github.com/sextantdisk/sextant/internal/descriptors"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
@@ -70,6 +71,7 @@ func (n *Node) serve() {
 	)
 	pb.RegisterMetadataServer(n.grpc, newServer(n))
 	pb.RegisterGatewaysServer(n.grpc, &gatewayServer{node: n})
+	backuppb.RegisterBackupsServer(n.grpc, &backupServer{node: n})
 	pb.RegisterRelayServer(n.grpc, &relayServer{node: n})
 	state := health.NewServer()
 	healthpb.RegisterHealthServer(n.grpc, state)

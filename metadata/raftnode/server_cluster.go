@@ -29,6 +29,7 @@ const (
 func (s *forCluster) ClusterInfo(context.Context, *pb.ClusterInfoRequest) (*pb.ClusterInfoReply, error) {
 	return metadata.ClusterInfoToPB(metadata.ClusterInfo{
 		Cluster: s.id.cluster, Format: folderFormat, Members: s.members(), Level: s.level(), Knows: state.Version, Condition: s.condition(),
+		Clock: s.soft.clock.Now(),
 	}), nil
 }
 
@@ -160,6 +161,7 @@ func (n *Node) status() metadata.Status {
 	n.remedies(&st)
 	st.Gateways = n.gateways()
 	st.Problems, st.Warnings = advice.Problems(st, n.soft.young()), advice.Warnings(st)
+	n.backupHealth(&st)
 	shorten(st.Volumes) // problems are found in the whole
 	pulls := make(pulls)
 	for i := range st.Volumes {

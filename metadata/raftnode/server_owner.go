@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
@@ -65,8 +66,10 @@ func (s *forGateways) OpenVolume(ctx context.Context, req *pb.OpenVolumeRequest)
 		s.soft.grant(t, v.ID, l)
 		r, err := s.propose(ctx, &pb.Command{Body: &pb.Command_OpenVolume{OpenVolume: &pb.OpenVolume{
 			Id: metadata.IDToPB(v.ID), FromEpoch: uint32(v.Epoch), Gateway: req.GetGateway(), Description: req.GetDescription(), Keeper: req.GetKeeper(),
+			Level: req.GetLevel(),
 		}}})
 		if err == nil {
+			l.epoch = r.Volume.Epoch // it skips those that the backup has used
 			l.goesBy(r.Volume, req.GetLevel())
 			s.soft.grant(t, v.ID, l)
 			s.overseer.opened(v.ID, req.GetKeeper())
@@ -212,6 +215,7 @@ func (s *forGateways) renew(t term, req *pb.RenewLeaseRequest) (*pb.RenewLeaseRe
 	s.soft.grant(t, v.ID, l)
 	s.soft.wentBack(r.WentBack)
 	reply := &pb.RenewLeaseReply{Wanted: wanted, Size: uint64(v.Geometry.Size), Version: uint64(v.Version), Unsaved: v.Unsaved, Moment: s.soft.wanted(v.ID), Iops: uint64(v.Limits.IOPS), Bandwidth: uint64(v.Limits.Bandwidth)}
+	reply.Unsaved = reply.Unsaved || req.GetLevel() < record.Level && !s.ownsStore()
 	reply.Ask = names(s.overseer.askGateway(r.Gateway, r.Reached))
 	reply.Crowded, reply.Misplaced = s.crowded(v), s.misplaced(&v, r.Lacking)
 	if r.Access != nil && *r.Access != v.Access.Last() {

@@ -70,6 +70,11 @@ func (s *forGateways) ForgetMoments(ctx context.Context, req *pb.ForgetMomentsRe
 			if err = st.CheckOwner(id, block.VolumeEpoch(req.GetEpoch())); err != nil {
 				return
 			}
+			if l := st.Ledger(); l != nil {
+				if err = l.MayForget(id, block.VolumeEpoch(req.GetEpoch())); err != nil {
+					return
+				}
+			}
 			var named []metadata.Snapshot
 			named, forgotten, err = st.Named(id)
 			reply.Snapshots = nil
@@ -106,6 +111,9 @@ func (s *forVolumes) TakeMoment(ctx context.Context, req *pb.TakeMomentRequest) 
 		return nil, block.Errorf(block.Closed, "no gateway has volume %s", v.Name)
 	}
 	taken, err := s.soft.ask(v, req.GetToken())
+	if taken != nil {
+		err = s.commitTaken(ctx, v, metadata.SnapshotFromPB(taken))
+	}
 	return &pb.TakeMomentReply{Taken: taken}, err
 }
 

@@ -121,6 +121,7 @@ func (k *knowledge) described(volumes ...metadata.Volume) []metadata.Volume {
 		k.soft.describeLease(&volumes[i])
 	}
 	k.soft.describeUse(volumes)
+	k.describeBackups(volumes)
 	return volumes
 }
 

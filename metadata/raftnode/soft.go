@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"crypto/rand"
 	"sync"
 	"time"
 
@@ -29,6 +30,8 @@ type soft struct {
 	keyless  keyless
 	fences   fences
 	gateways gatewayReports
+	clocks   clocks
+	schedule schedule
 
 	mu struct {
 		sync.Mutex
@@ -63,6 +66,7 @@ type heard struct {
 
 func newSoft(c clock.Clock, t Timing, settings func() setting.Values) *soft {
 	s := &soft{clock: c, down: t.DownAfter, leaseFor: t.LeaseFor, settings: settings, notices: notices{clock: c}, backups: newBackups(c), keyless: keyless{clock: c}, gateways: gatewayReports{clock: c}}
+	s.clocks.clock, s.schedule.started, s.schedule.random = c, c.Elapsed(), rand.Reader
 	s.reset(0)
 	return s
 }
@@ -78,6 +82,8 @@ func (s *soft) downAfter() time.Duration {
 // reset forgets everything: a new term of leading begins.
 func (s *soft) reset(t term) {
 	s.gateways.reset()
+	s.clocks.reset()
+	s.schedule.reset()
 	s.placing.reset() // not under the lock, which a choice of nodes takes while it has that of placing
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -3,6 +3,7 @@ package raftnode
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -18,7 +19,8 @@ import (
 // Calls about members of the metadata service, and calls that wait for time to pass, must not be made.
 type Standalone struct {
 	pb.MetadataServer
-	n *Node
+	n       *Node
+	counted time.Duration // up to here, Tend has added to the agreed time
 }
 
 // standalone takes the place of Raft in an agreement.
@@ -54,6 +56,7 @@ func (s *Standalone) Elect() {
 		n.soft.reset(t)
 		n.overseer.begin()
 	})
+	s.counted = n.clock.Elapsed()
 }
 
 // Apply commits a command that does not come through the API.

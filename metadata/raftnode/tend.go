@@ -31,6 +31,9 @@ func (d *duties) tend(ctx context.Context) {
 		d.ascend(ctx, &level)
 		d.noteLengths(ctx)
 		counted = d.countTime(ctx, counted)
+		if err := d.tickBackup(ctx, false); err != nil && ctx.Err() == nil {
+			d.log.Warn("the heads of backups were not committed", "err", err)
+		}
 		d.growVolumes(ctx, grown)
 		d.noteEvents(ctx)
 		if err := d.saveGateways(ctx); err != nil && ctx.Err() == nil {

@@ -55,9 +55,12 @@ func (s *State) Apply(i Index, entry []byte) Result {
 		return Result{Err: block.Errorf(block.Version, "metadata command %d has version %d, this program knows up to %d: install a newer Sextant", i, c.GetVersion(), Version)}
 	}
 	s.applied = i
+	s.prepareLedger(c)
 	r := s.dispatch(c)
 	if r.Err == nil {
-		r.News = news(c, r.Volume.ID, s.names)
+		r.News = append(r.News, news(c, r.Volume.ID, s.names)...)
+		s.prepareLedger(c) // the command may have raised the level
+		s.updateLedger(c, r.News)
 	}
 	if r.Err == nil && c.GetEvent() != nil && c.GetVersion() >= EventsLevel {
 		s.noteEvents([]*pb.Event{c.GetEvent()})
@@ -100,6 +103,8 @@ func (s *State) dispatch(c *pb.Command) Result {
 		return Result{Err: s.setSettings(b.SetSettings)}
 	case *pb.Command_SetGateways:
 		return Result{Err: s.setGateways(b.SetGateways)}
+	case *pb.Command_Backup:
+		return s.applyBackup(b.Backup)
 	case *pb.Command_SetQuota:
 		return Result{Err: s.setQuota(b.SetQuota)}
 	case *pb.Command_Pause:

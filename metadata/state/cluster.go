@@ -1,6 +1,7 @@
 package state
 
 import (
+	"github.com/sextantdisk/sextant/internal/backup/ledger"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
@@ -13,6 +14,8 @@ type cluster struct {
 	applied Index
 	seconds uint64 // the agreed time (H23)
 	stores  bool   // volumes are backed up
+	// ledger holds the backup records. It is nil below record.Level.
+	ledger *ledger.Ledger
 }
 
 // Applied is the index of the last command applied.

@@ -38,6 +38,7 @@ func (s *State) setSettings(c *pb.SetSettings) error {
 		for _, v := range s.volumes.byID {
 			v.noteStored(before != "" && now != before)
 		}
+		s.configureLedger(c)
 	}
 	return err
 }

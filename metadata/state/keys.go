@@ -46,11 +46,7 @@ func (v *Volume) noteRewritten(c *pb.NoteRewritten) error {
 		return err
 	}
 	if oldest := block.VolumeEpoch(c.GetOldest()); oldest > 0 {
-		if n := v.since.unneeded(v.keys, oldest); n > 0 && !v.moved {
-			v.keys = v.keys.Without(n)
-			v.since = v.since.of(v.keys.Numbers)
-			v.version++
-		}
+		v.dropKeysBefore(oldest)
 		return nil
 	}
 	if v.keys == nil || !v.keys.Rewrite || uint32(v.keys.Newest()) != c.GetKey() {
@@ -69,6 +65,15 @@ func (v *Volume) noteRewritten(c *pb.NoteRewritten) error {
 		v.version++
 	}
 	return nil
+}
+
+// dropKeysBefore drops the data keys that only restore points from before an epoch needed.
+func (v *Volume) dropKeysBefore(oldest block.VolumeEpoch) {
+	if n := v.since.unneeded(v.keys, oldest); n > 0 && !v.moved {
+		v.keys = v.keys.Without(n)
+		v.since = v.since.of(v.keys.Numbers)
+		v.version++
+	}
 }
 
 // wentBack is called when copies count that may be from before old data was written anew: they may need all data keys that

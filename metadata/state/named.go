@@ -4,10 +4,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
+
+// From level 7 the ledger holds the pins, and these commands of older programs are passed on to it.
 
 // maxNamed bounds the snapshots of a volume.
 const maxNamed = 1000
@@ -16,6 +19,9 @@ const maxNamed = 1000
 // forgotten already is refused: see forgetMoments.
 func (v *Volume) noteSnapshot(c *pb.NoteSnapshot) error {
 	n := metadata.SnapshotFromPB(c.GetSnapshot())
+	if l := v.cluster.ledger; l != nil {
+		return l.Pin(v.id, n.Name, record.Point{Number: n.Moment, Time: n.Time}, false)
+	}
 	if err := metadata.CheckSnapshotName(n.Name); err != nil {
 		return err
 	}
@@ -37,6 +43,12 @@ func (v *Volume) noteSnapshot(c *pb.NoteSnapshot) error {
 // dropSnapshot lets a name go. One that is not there is no error.
 func (v *Volume) dropSnapshot(c *pb.DropSnapshot) error {
 	gone := metadata.SnapshotFromPB(&pb.Snapshot{Name: c.GetName(), For: c.GetFor()})
+	if l := v.cluster.ledger; l != nil {
+		if gone.For.IsZero() {
+			return l.Unpin(v.id, gone.Name)
+		}
+		return l.DropOrigin(v.id, gone.For)
+	}
 	v.dropMoments(func(x metadata.Snapshot) bool { return x.Name == gone.Name && x.For == gone.For })
 	return nil
 }
@@ -46,6 +58,9 @@ func (v *Volume) dropSnapshot(c *pb.DropSnapshot) error {
 func (v *Volume) forgetMoments(c *pb.ForgetMoments) error {
 	if v.epoch != block.VolumeEpoch(c.GetEpoch()) {
 		return block.Errorf(block.Fenced, "volume %s is at epoch %d, not %d", v.name, v.epoch, c.GetEpoch())
+	}
+	if l := v.cluster.ledger; l != nil {
+		return l.Forget(v.id, v.epoch, record.TimeFromPB(c.GetBeforeNs()))
 	}
 	v.forgotten = max(v.forgotten, c.GetBeforeNs())
 	return nil
@@ -57,6 +72,10 @@ func (vs *volumes) Named(id block.VolumeID) ([]metadata.Snapshot, time.Duration,
 	v := vs.byID[id]
 	if v == nil || v.gone() {
 		return nil, 0, block.Errorf(block.NotFound, "volume %s does not exist, or was deleted", id)
+	}
+	if l := vs.cluster.ledger; l != nil {
+		pins, forgotten := l.LegacyPins(id)
+		return pins, time.Duration(record.TimePB(forgotten)), nil
 	}
 	return v.snapshots, time.Duration(v.forgotten), nil
 }

@@ -11,6 +11,9 @@ import (
 // keepFor has a moment stay that a volume is to be made from. If no volume of this cluster has it nobody
 // merges its backup, so it stays by itself.
 func (vs *volumes) keepFor(child block.VolumeID, o *metadata.Origin) error {
+	if l := vs.cluster.ledger; l != nil {
+		return l.MayClone(o)
+	}
 	if o == nil || o.Loose || o.Cluster != vs.cluster.id {
 		return nil
 	}

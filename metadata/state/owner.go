@@ -3,6 +3,7 @@ package state
 import (
 	"slices"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
@@ -29,12 +30,19 @@ func (vs *volumes) openVolume(c *pb.OpenVolume) Result {
 	if from := block.VolumeEpoch(c.GetFromEpoch()); from != v.epoch {
 		return refused(block.Errorf(block.Stale, "volume %s is at epoch %d, not %d: somebody else opened it", v.name, v.epoch, from))
 	}
-	if v.epoch >= block.MaxVolumeEpoch {
+	next, l := v.epoch+1, vs.cluster.ledger
+	if l != nil {
+		next = l.NextEpoch(v.id, v.epoch)
+	}
+	if next > block.MaxVolumeEpoch {
 		return refused(block.Errorf(block.NoSpace, "volume %s was opened %d times: its epochs are used up, copy it to a new volume", v.name, v.epoch))
 	}
 	handover := v.clean
 	if !v.keeper || !mutant.On(mutant.KeeperUnfenced) {
-		v.epoch++
+		v.epoch = next
+	}
+	if l != nil && !c.GetKeeper() {
+		l.Opened(v.id, v.epoch, c.GetLevel() < record.Level)
 	}
 	v.open, v.unopened, v.keeper, v.noted = metadata.Recovering, nil, c.GetKeeper(), 0
 	if !v.keeper && !mutant.On(mutant.CleanByGateway) {

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/sextantdisk/sextant/internal/backup/ledger"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
@@ -124,12 +125,16 @@ func (in *recordReader) finish() error {
 // loader fills a State from records, and checks what the rest of the package
 // relies on.
 type loader struct {
-	s    *State
-	last *Volume               // to which groups belong
-	left map[block.PGIndex]int // how many segments have departed from them
+	s      *State
+	last   *Volume               // to which groups belong
+	left   map[block.PGIndex]int // how many segments have departed from them
+	ledger *ledger.Loader
 }
 
 func (l *loader) load(r *pb.SnapshotRecord) error {
+	if l.ledger != nil && r.GetBackup() == nil {
+		return block.Errorf(block.Corrupt, "the backup records are not last")
+	}
 	switch b := r.GetBody().(type) {
 	case *pb.SnapshotRecord_Header:
 		return l.header(b.Header)
@@ -143,6 +148,8 @@ func (l *loader) load(r *pb.SnapshotRecord) error {
 		return l.s.setSettings(b.Settings)
 	case *pb.SnapshotRecord_Gateways:
 		return l.s.setGateways(b.Gateways)
+	case *pb.SnapshotRecord_Backup:
+		return l.backup(b.Backup)
 	case *pb.SnapshotRecord_Quota:
 		return l.s.setQuota(b.Quota)
 	case *pb.SnapshotRecord_Events:

@@ -29,7 +29,7 @@ import (
 // The records are one header; the members by id; the settings; the quotas; the gateways; the events; the nodes by number; then
 // for each volume, by id, its own record, with the first departedPerRecord segments that
 // have departed, and more of them in records of their own; then its groups by index, up
-// to groupsPerRecord in each record. SnapshotEnd counts the records, so that a
+// to groupsPerRecord in each record; then the backup records. SnapshotEnd counts the records, so that a
 // file cut at a record's border is noticed.
 const (
 	snapshotMagic   = "SXMETAST"
@@ -88,6 +88,11 @@ func (s *State) Snapshot(w io.Writer) error {
 				g.record(groups[i])
 			}
 			out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Pgs{Pgs: &pb.PGRecords{Pgs: groups[:len(chunk)]}}})
+		}
+	}
+	if s.ledger != nil {
+		if err := s.ledger.Save(func(b []byte) { out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Backup{Backup: b}}) }); err != nil {
+			return err
 		}
 	}
 	out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_End{End: &pb.SnapshotEnd{Records: out.records}}})

@@ -55,6 +55,8 @@ import (
 //	   Survivors that did not vote may join when copies are given up: GiveUp.voters.
 //	   Purges that spare a volume that was undeleted: DeleteVolume.purge.
 //	   Repeated pg trust commands that keep the fence: SettleFor.keep_fence.
+//	   Backup records: Command.backup and clock_ns, OpenVolume.level, Origin.lsn, SnapshotRecord.backup.
+//	   They take over VolumeRecord.snapshots and forgotten_ns, and an opening may skip epochs.
 const Version = metadata.Level
 
 // From which version of a command on something counts: what was refused once is

@@ -63,6 +63,7 @@ func (vs *volumes) writersVolume(raw []byte) (*Volume, error) {
 // destroy has all segments of a volume dropped that was deleted.
 func (vs *volumes) destroy(v *Volume) {
 	v.deleting, v.trashed, v.trashedAt = true, 0, 0
+	vs.record(v)
 	vs.vanishIfEmpty(v)
 }
 

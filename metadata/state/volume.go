@@ -68,6 +68,9 @@ func (vs *volumes) createVolume(c *pb.CreateVolume) Result {
 	if err != nil {
 		return refused(err)
 	}
+	if spec.Origin != nil && vs.cluster.ledger == nil {
+		spec.Origin.LSN = 0 // older members do not keep it
+	}
 	if same := vs.byID[spec.ID]; same != nil && same.madeFrom(spec) {
 		return Result{Volume: same.view()} // the same request again
 	}

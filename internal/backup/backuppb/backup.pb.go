@@ -628,6 +628,7 @@ type Record struct {
 	Revision        uint64                 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
 	Published       uint64                 `protobuf:"varint,7,opt,name=published,proto3" json:"published,omitempty"`
 	ChangedAt       int64                  `protobuf:"varint,8,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
+	TrashedAt       int64                  `protobuf:"varint,9,opt,name=trashed_at,json=trashedAt,proto3" json:"trashed_at,omitempty"`
 	Opened          uint32                 `protobuf:"varint,10,opt,name=opened,proto3" json:"opened,omitempty"`
 	Legacy          uint32                 `protobuf:"varint,11,opt,name=legacy,proto3" json:"legacy,omitempty"`
 	Epoch           uint32                 `protobuf:"varint,12,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -642,6 +643,7 @@ type Record struct {
 	ClosedAt        int64                  `protobuf:"varint,21,opt,name=closed_at,json=closedAt,proto3" json:"closed_at,omitempty"`
 	Foreign         *Pack                  `protobuf:"bytes,22,opt,name=foreign,proto3" json:"foreign,omitempty"`
 	Claimed         bool                   `protobuf:"varint,23,opt,name=claimed,proto3" json:"claimed,omitempty"`
+	Incomplete      bool                   `protobuf:"varint,24,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	Snapshots       []*Snapshot            `protobuf:"bytes,30,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	Cloned          []*Cloned              `protobuf:"bytes,31,rep,name=cloned,proto3" json:"cloned,omitempty"` // not in snapshots: it follows from the origins of other records
 	Origins         []*Origin              `protobuf:"bytes,32,rep,name=origins,proto3" json:"origins,omitempty"`
@@ -659,6 +661,7 @@ type Record struct {
 	Sources         [][]byte               `protobuf:"bytes,44,rep,name=sources,proto3" json:"sources,omitempty"`
 	Damage          []*Damage              `protobuf:"bytes,45,rep,name=damage,proto3" json:"damage,omitempty"`
 	DamageCount     uint64                 `protobuf:"varint,46,opt,name=damage_count,json=damageCount,proto3" json:"damage_count,omitempty"`
+	Suspect         bool                   `protobuf:"varint,47,opt,name=suspect,proto3" json:"suspect,omitempty"`
 	// Only in snapshots: a permanently deleted volume's last description, until that is published.
 	Last          *metadatapb.Volume `protobuf:"bytes,50,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -747,6 +750,13 @@ func (x *Record) GetPublished() uint64 {
 func (x *Record) GetChangedAt() int64 {
 	if x != nil {
 		return x.ChangedAt
+	}
+	return 0
+}
+
+func (x *Record) GetTrashedAt() int64 {
+	if x != nil {
+		return x.TrashedAt
 	}
 	return 0
 }
@@ -845,6 +855,13 @@ func (x *Record) GetForeign() *Pack {
 func (x *Record) GetClaimed() bool {
 	if x != nil {
 		return x.Claimed
+	}
+	return false
+}
+
+func (x *Record) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
 	}
 	return false
 }
@@ -966,6 +983,13 @@ func (x *Record) GetDamageCount() uint64 {
 		return x.DamageCount
 	}
 	return 0
+}
+
+func (x *Record) GetSuspect() bool {
+	if x != nil {
+		return x.Suspect
+	}
+	return false
 }
 
 func (x *Record) GetLast() *metadatapb.Volume {
@@ -1257,6 +1281,7 @@ type Op struct {
 	//	*Op_Check
 	//	*Op_Damage
 	//	*Op_MoveOrigin
+	//	*Op_RequestCheck
 	//	*Op_Draw
 	//	*Op_Confirm
 	//	*Op_Claim
@@ -1455,6 +1480,15 @@ func (x *Op) GetMoveOrigin() *MoveOrigin {
 	return nil
 }
 
+func (x *Op) GetRequestCheck() *RequestCheck {
+	if x != nil {
+		if x, ok := x.Body.(*Op_RequestCheck); ok {
+			return x.RequestCheck
+		}
+	}
+	return nil
+}
+
 func (x *Op) GetDraw() *Draw {
 	if x != nil {
 		if x, ok := x.Body.(*Op_Draw); ok {
@@ -1582,6 +1616,10 @@ type Op_MoveOrigin struct {
 	MoveOrigin *MoveOrigin `protobuf:"bytes,24,opt,name=move_origin,json=moveOrigin,proto3,oneof"`
 }
 
+type Op_RequestCheck struct {
+	RequestCheck *RequestCheck `protobuf:"bytes,25,opt,name=request_check,json=requestCheck,proto3,oneof"`
+}
+
 type Op_Draw struct {
 	Draw *Draw `protobuf:"bytes,30,opt,name=draw,proto3,oneof"`
 }
@@ -1639,6 +1677,8 @@ func (*Op_Check) isOp_Body() {}
 func (*Op_Damage) isOp_Body() {}
 
 func (*Op_MoveOrigin) isOp_Body() {}
+
+func (*Op_RequestCheck) isOp_Body() {}
 
 func (*Op_Draw) isOp_Body() {}
 
@@ -2342,6 +2382,8 @@ type Check struct {
 	Unreadable    string                 `protobuf:"bytes,11,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
 	Content       bool                   `protobuf:"varint,12,opt,name=content,proto3" json:"content,omitempty"`
 	Gone          []string               `protobuf:"bytes,13,rep,name=gone,proto3" json:"gone,omitempty"`
+	Republish     bool                   `protobuf:"varint,14,opt,name=republish,proto3" json:"republish,omitempty"`
+	Suspect       bool                   `protobuf:"varint,15,opt,name=suspect,proto3" json:"suspect,omitempty"` // as in the record that the check went by
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2467,6 +2509,56 @@ func (x *Check) GetGone() []string {
 	return nil
 }
 
+func (x *Check) GetRepublish() bool {
+	if x != nil {
+		return x.Republish
+	}
+	return false
+}
+
+func (x *Check) GetSuspect() bool {
+	if x != nil {
+		return x.Suspect
+	}
+	return false
+}
+
+type RequestCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestCheck) Reset() {
+	*x = RequestCheck{}
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestCheck) ProtoMessage() {}
+
+func (x *RequestCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestCheck.ProtoReflect.Descriptor instead.
+func (*RequestCheck) Descriptor() ([]byte, []int) {
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{28}
+}
+
 type MoveOrigin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
@@ -2476,7 +2568,7 @@ type MoveOrigin struct {
 
 func (x *MoveOrigin) Reset() {
 	*x = MoveOrigin{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[28]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2488,7 +2580,7 @@ func (x *MoveOrigin) String() string {
 func (*MoveOrigin) ProtoMessage() {}
 
 func (x *MoveOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[28]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2593,7 @@ func (x *MoveOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveOrigin.ProtoReflect.Descriptor instead.
 func (*MoveOrigin) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{28}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MoveOrigin) GetAddress() string {
@@ -2524,7 +2616,7 @@ type Draw struct {
 
 func (x *Draw) Reset() {
 	*x = Draw{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[29]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2628,7 @@ func (x *Draw) String() string {
 func (*Draw) ProtoMessage() {}
 
 func (x *Draw) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[29]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2549,7 +2641,7 @@ func (x *Draw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Draw.ProtoReflect.Descriptor instead.
 func (*Draw) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{29}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Draw) GetSeen() []*Token {
@@ -2590,7 +2682,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[30]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2602,7 +2694,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[30]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2615,7 +2707,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{30}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Confirm) GetToken() *Token {
@@ -2643,7 +2735,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[31]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2655,7 +2747,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[31]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2668,7 +2760,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{31}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Claim) GetSeen() []*Token {
@@ -2700,7 +2792,7 @@ type LostStore struct {
 
 func (x *LostStore) Reset() {
 	*x = LostStore{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[32]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2804,7 @@ func (x *LostStore) String() string {
 func (*LostStore) ProtoMessage() {}
 
 func (x *LostStore) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[32]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2817,7 @@ func (x *LostStore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostStore.ProtoReflect.Descriptor instead.
 func (*LostStore) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{32}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{33}
 }
 
 type Found struct {
@@ -2738,7 +2830,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[33]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2750,7 +2842,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[33]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2763,7 +2855,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{33}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Found) GetVolumes() [][]byte {
@@ -2790,7 +2882,7 @@ type VolumeRevision struct {
 
 func (x *VolumeRevision) Reset() {
 	*x = VolumeRevision{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[34]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2802,7 +2894,7 @@ func (x *VolumeRevision) String() string {
 func (*VolumeRevision) ProtoMessage() {}
 
 func (x *VolumeRevision) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[34]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2815,7 +2907,7 @@ func (x *VolumeRevision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeRevision.ProtoReflect.Descriptor instead.
 func (*VolumeRevision) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{34}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *VolumeRevision) GetVolume() []byte {
@@ -2842,7 +2934,7 @@ type Published struct {
 
 func (x *Published) Reset() {
 	*x = Published{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[35]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2946,7 @@ func (x *Published) String() string {
 func (*Published) ProtoMessage() {}
 
 func (x *Published) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[35]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2959,7 @@ func (x *Published) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Published.ProtoReflect.Descriptor instead.
 func (*Published) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{35}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Published) GetVolumes() []*VolumeRevision {
@@ -2896,7 +2988,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[36]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2908,7 +3000,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[36]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2921,7 +3013,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{36}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Tick) GetCounted() int64 {
@@ -2956,7 +3048,7 @@ type ChangeReply struct {
 
 func (x *ChangeReply) Reset() {
 	*x = ChangeReply{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[37]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2968,7 +3060,7 @@ func (x *ChangeReply) String() string {
 func (*ChangeReply) ProtoMessage() {}
 
 func (x *ChangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[37]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2981,7 +3073,7 @@ func (x *ChangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeReply.ProtoReflect.Descriptor instead.
 func (*ChangeReply) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{37}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ChangeReply) GetCluster() *Cluster {
@@ -3019,7 +3111,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[38]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3123,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[38]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3136,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{38}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetRequest) GetWhat() isGetRequest_What {
@@ -3118,7 +3210,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[39]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3130,7 +3222,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[39]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3143,7 +3235,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{39}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Entry) GetVolume() []byte {
@@ -3205,7 +3297,7 @@ type Changed struct {
 
 func (x *Changed) Reset() {
 	*x = Changed{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[40]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3309,7 @@ func (x *Changed) String() string {
 func (*Changed) ProtoMessage() {}
 
 func (x *Changed) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[40]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3322,7 @@ func (x *Changed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changed.ProtoReflect.Descriptor instead.
 func (*Changed) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{40}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Changed) GetRecord() *Record {
@@ -3257,7 +3349,7 @@ type SettingText struct {
 
 func (x *SettingText) Reset() {
 	*x = SettingText{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[41]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3361,7 @@ func (x *SettingText) String() string {
 func (*SettingText) ProtoMessage() {}
 
 func (x *SettingText) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[41]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3374,7 @@ func (x *SettingText) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingText.ProtoReflect.Descriptor instead.
 func (*SettingText) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{41}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SettingText) GetName() string {
@@ -3314,7 +3406,7 @@ type GetReply struct {
 
 func (x *GetReply) Reset() {
 	*x = GetReply{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[42]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3418,7 @@ func (x *GetReply) String() string {
 func (*GetReply) ProtoMessage() {}
 
 func (x *GetReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[42]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3431,7 @@ func (x *GetReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReply.ProtoReflect.Descriptor instead.
 func (*GetReply) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{42}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetReply) GetCluster() *Cluster {
@@ -3403,7 +3495,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[43]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3415,7 +3507,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[43]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3428,7 +3520,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{43}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Task) GetKind() uint32 {
@@ -3470,7 +3562,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[44]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3574,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[44]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3587,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{44}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Outcome) GetTask() *Task {
@@ -3534,7 +3626,7 @@ type PollRequest struct {
 
 func (x *PollRequest) Reset() {
 	*x = PollRequest{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[45]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3546,7 +3638,7 @@ func (x *PollRequest) String() string {
 func (*PollRequest) ProtoMessage() {}
 
 func (x *PollRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[45]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3559,7 +3651,7 @@ func (x *PollRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollRequest.ProtoReflect.Descriptor instead.
 func (*PollRequest) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{45}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PollRequest) GetGateway() string {
@@ -3621,7 +3713,7 @@ type Fenced struct {
 
 func (x *Fenced) Reset() {
 	*x = Fenced{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[46]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3725,7 @@ func (x *Fenced) String() string {
 func (*Fenced) ProtoMessage() {}
 
 func (x *Fenced) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[46]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +3738,7 @@ func (x *Fenced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fenced.ProtoReflect.Descriptor instead.
 func (*Fenced) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{46}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Fenced) GetVolume() []byte {
@@ -3674,7 +3766,7 @@ type PollReply struct {
 
 func (x *PollReply) Reset() {
 	*x = PollReply{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[47]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3686,7 +3778,7 @@ func (x *PollReply) String() string {
 func (*PollReply) ProtoMessage() {}
 
 func (x *PollReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[47]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3699,7 +3791,7 @@ func (x *PollReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollReply.ProtoReflect.Descriptor instead.
 func (*PollReply) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{47}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PollReply) GetCluster() *Cluster {
@@ -3737,7 +3829,7 @@ type Saved struct {
 
 func (x *Saved) Reset() {
 	*x = Saved{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[48]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3749,7 +3841,7 @@ func (x *Saved) String() string {
 func (*Saved) ProtoMessage() {}
 
 func (x *Saved) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[48]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3762,7 +3854,7 @@ func (x *Saved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Saved.ProtoReflect.Descriptor instead.
 func (*Saved) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{48}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Saved) GetBody() isSaved_Body {
@@ -3824,16 +3916,14 @@ type Header struct {
 	Surveyed      uint64                 `protobuf:"varint,14,opt,name=surveyed,proto3" json:"surveyed,omitempty"` // the generation
 	SurveyedAt    int64                  `protobuf:"varint,15,opt,name=surveyed_at,json=surveyedAt,proto3" json:"surveyed_at,omitempty"`
 	GenerationAt  int64                  `protobuf:"varint,16,opt,name=generation_at,json=generationAt,proto3" json:"generation_at,omitempty"`
-	Upgraded      bool                   `protobuf:"varint,17,opt,name=upgraded,proto3" json:"upgraded,omitempty"`
-	Imports       bool                   `protobuf:"varint,18,opt,name=imports,proto3" json:"imports,omitempty"`
-	ActiveAt      int64                  `protobuf:"varint,19,opt,name=active_at,json=activeAt,proto3" json:"active_at,omitempty"`
+	Confirmed     *Token                 `protobuf:"bytes,17,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[49]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3845,7 +3935,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[49]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3858,7 +3948,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{49}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Header) GetGeneration() uint64 {
@@ -3973,25 +4063,11 @@ func (x *Header) GetGenerationAt() int64 {
 	return 0
 }
 
-func (x *Header) GetUpgraded() bool {
+func (x *Header) GetConfirmed() *Token {
 	if x != nil {
-		return x.Upgraded
+		return x.Confirmed
 	}
-	return false
-}
-
-func (x *Header) GetImports() bool {
-	if x != nil {
-		return x.Imports
-	}
-	return false
-}
-
-func (x *Header) GetActiveAt() int64 {
-	if x != nil {
-		return x.ActiveAt
-	}
-	return 0
+	return nil
 }
 
 type Store struct {
@@ -4004,7 +4080,7 @@ type Store struct {
 
 func (x *Store) Reset() {
 	*x = Store{}
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[50]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4016,7 +4092,7 @@ func (x *Store) String() string {
 func (*Store) ProtoMessage() {}
 
 func (x *Store) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[50]
+	mi := &file_internal_backup_backuppb_backup_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4029,7 +4105,7 @@ func (x *Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Store.ProtoReflect.Descriptor instead.
 func (*Store) Descriptor() ([]byte, []int) {
-	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{50}
+	return file_internal_backup_backuppb_backup_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Store) GetAddress() string {
@@ -4089,8 +4165,7 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\brepaired\x18\x06 \x01(\bR\brepaired\"4\n" +
 	"\bPastName\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\xe8\n" +
-	"\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\xc1\v\n" +
 	"\x06Record\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -4102,7 +4177,9 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tpublished\x18\a \x01(\x04R\tpublished\x12\x1d\n" +
 	"\n" +
-	"changed_at\x18\b \x01(\x03R\tchangedAt\x12\x16\n" +
+	"changed_at\x18\b \x01(\x03R\tchangedAt\x12\x1d\n" +
+	"\n" +
+	"trashed_at\x18\t \x01(\x03R\ttrashedAt\x12\x16\n" +
 	"\x06opened\x18\n" +
 	" \x01(\rR\x06opened\x12\x16\n" +
 	"\x06legacy\x18\v \x01(\rR\x06legacy\x12\x14\n" +
@@ -4117,7 +4194,10 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\bunproven\x18\x14 \x01(\bR\bunproven\x12\x1b\n" +
 	"\tclosed_at\x18\x15 \x01(\x03R\bclosedAt\x121\n" +
 	"\aforeign\x18\x16 \x01(\v2\x17.sextant.backup.v1.PackR\aforeign\x12\x18\n" +
-	"\aclaimed\x18\x17 \x01(\bR\aclaimed\x129\n" +
+	"\aclaimed\x18\x17 \x01(\bR\aclaimed\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x18 \x01(\bR\n" +
+	"incomplete\x129\n" +
 	"\tsnapshots\x18\x1e \x03(\v2\x1b.sextant.backup.v1.SnapshotR\tsnapshots\x121\n" +
 	"\x06cloned\x18\x1f \x03(\v2\x19.sextant.backup.v1.ClonedR\x06cloned\x123\n" +
 	"\aorigins\x18  \x03(\v2\x19.sextant.backup.v1.OriginR\aorigins\x12)\n" +
@@ -4140,7 +4220,8 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"unreadable\x12\x18\n" +
 	"\asources\x18, \x03(\fR\asources\x121\n" +
 	"\x06damage\x18- \x03(\v2\x19.sextant.backup.v1.DamageR\x06damage\x12!\n" +
-	"\fdamage_count\x18. \x01(\x04R\vdamageCount\x12/\n" +
+	"\fdamage_count\x18. \x01(\x04R\vdamageCount\x12\x18\n" +
+	"\asuspect\x18/ \x01(\bR\asuspect\x12/\n" +
 	"\x04last\x182 \x01(\v2\x1b.sextant.metadata.v1.VolumeR\x04last\"7\n" +
 	"\x05Token\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
@@ -4167,7 +4248,7 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x05spare\x18\v \x01(\bR\x05spare\x12\x1a\n" +
 	"\brevision\x18\f \x01(\x04R\brevision\x12\x1c\n" +
 	"\tpublished\x18\r \x01(\x04R\tpublished\x12\x18\n" +
-	"\aadopted\x18\x0e \x01(\bR\aadopted\"\x84\n" +
+	"\aadopted\x18\x0e \x01(\bR\aadopted\"\xcc\n" +
 	"\n" +
 	"\x02Op\x12\x1e\n" +
 	"\n" +
@@ -4192,7 +4273,8 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x05check\x18\x16 \x01(\v2\x18.sextant.backup.v1.CheckH\x00R\x05check\x123\n" +
 	"\x06damage\x18\x17 \x01(\v2\x19.sextant.backup.v1.DamageH\x00R\x06damage\x12@\n" +
 	"\vmove_origin\x18\x18 \x01(\v2\x1d.sextant.backup.v1.MoveOriginH\x00R\n" +
-	"moveOrigin\x12-\n" +
+	"moveOrigin\x12F\n" +
+	"\rrequest_check\x18\x19 \x01(\v2\x1f.sextant.backup.v1.RequestCheckH\x00R\frequestCheck\x12-\n" +
 	"\x04draw\x18\x1e \x01(\v2\x17.sextant.backup.v1.DrawH\x00R\x04draw\x126\n" +
 	"\aconfirm\x18\x1f \x01(\v2\x1a.sextant.backup.v1.ConfirmH\x00R\aconfirm\x120\n" +
 	"\x05claim\x18  \x01(\v2\x18.sextant.backup.v1.ClaimH\x00R\x05claim\x12=\n" +
@@ -4247,7 +4329,7 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\vBeginDelete\x12\x1a\n" +
 	"\bdeletion\x18\x01 \x01(\rR\bdeletion\"!\n" +
 	"\tEndDelete\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\rR\x05epoch\"\xab\x03\n" +
+	"\x05epoch\x18\x01 \x01(\rR\x05epoch\"\xe3\x03\n" +
 	"\x05Check\x12+\n" +
 	"\x04seen\x18\x01 \x01(\v2\x17.sextant.backup.v1.PackR\x04seen\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12)\n" +
@@ -4264,7 +4346,10 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"unreadable\x18\v \x01(\tR\n" +
 	"unreadable\x12\x18\n" +
 	"\acontent\x18\f \x01(\bR\acontent\x12\x12\n" +
-	"\x04gone\x18\r \x03(\tR\x04gone\"&\n" +
+	"\x04gone\x18\r \x03(\tR\x04gone\x12\x1c\n" +
+	"\trepublish\x18\x0e \x01(\bR\trepublish\x12\x18\n" +
+	"\asuspect\x18\x0f \x01(\bR\asuspect\"\x0e\n" +
+	"\fRequestCheck\"&\n" +
 	"\n" +
 	"MoveOrigin\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\"\x9a\x01\n" +
@@ -4357,7 +4442,7 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x05Saved\x123\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.sextant.backup.v1.HeaderH\x00R\x06header\x123\n" +
 	"\x06record\x18\x02 \x01(\v2\x19.sextant.backup.v1.RecordH\x00R\x06recordB\x06\n" +
-	"\x04body\"\xee\x04\n" +
+	"\x04body\"\xd3\x04\n" +
 	"\x06Header\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -4380,10 +4465,8 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\bsurveyed\x18\x0e \x01(\x04R\bsurveyed\x12\x1f\n" +
 	"\vsurveyed_at\x18\x0f \x01(\x03R\n" +
 	"surveyedAt\x12#\n" +
-	"\rgeneration_at\x18\x10 \x01(\x03R\fgenerationAt\x12\x1a\n" +
-	"\bupgraded\x18\x11 \x01(\bR\bupgraded\x12\x18\n" +
-	"\aimports\x18\x12 \x01(\bR\aimports\x12\x1b\n" +
-	"\tactive_at\x18\x13 \x01(\x03R\bactiveAt\"Y\n" +
+	"\rgeneration_at\x18\x10 \x01(\x03R\fgenerationAt\x126\n" +
+	"\tconfirmed\x18\x11 \x01(\v2\x18.sextant.backup.v1.TokenR\tconfirmed\"Y\n" +
 	"\x05Store\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x126\n" +
 	"\tconfirmed\x18\x02 \x01(\v2\x18.sextant.backup.v1.TokenR\tconfirmed2\x98\x02\n" +
@@ -4406,7 +4489,7 @@ func file_internal_backup_backuppb_backup_proto_rawDescGZIP() []byte {
 	return file_internal_backup_backuppb_backup_proto_rawDescData
 }
 
-var file_internal_backup_backuppb_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_internal_backup_backuppb_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_internal_backup_backuppb_backup_proto_goTypes = []any{
 	(*Pack)(nil),              // 0: sextant.backup.v1.Pack
 	(*Point)(nil),             // 1: sextant.backup.v1.Point
@@ -4436,31 +4519,32 @@ var file_internal_backup_backuppb_backup_proto_goTypes = []any{
 	(*BeginDelete)(nil),       // 25: sextant.backup.v1.BeginDelete
 	(*EndDelete)(nil),         // 26: sextant.backup.v1.EndDelete
 	(*Check)(nil),             // 27: sextant.backup.v1.Check
-	(*MoveOrigin)(nil),        // 28: sextant.backup.v1.MoveOrigin
-	(*Draw)(nil),              // 29: sextant.backup.v1.Draw
-	(*Confirm)(nil),           // 30: sextant.backup.v1.Confirm
-	(*Claim)(nil),             // 31: sextant.backup.v1.Claim
-	(*LostStore)(nil),         // 32: sextant.backup.v1.LostStore
-	(*Found)(nil),             // 33: sextant.backup.v1.Found
-	(*VolumeRevision)(nil),    // 34: sextant.backup.v1.VolumeRevision
-	(*Published)(nil),         // 35: sextant.backup.v1.Published
-	(*Tick)(nil),              // 36: sextant.backup.v1.Tick
-	(*ChangeReply)(nil),       // 37: sextant.backup.v1.ChangeReply
-	(*GetRequest)(nil),        // 38: sextant.backup.v1.GetRequest
-	(*Entry)(nil),             // 39: sextant.backup.v1.Entry
-	(*Changed)(nil),           // 40: sextant.backup.v1.Changed
-	(*SettingText)(nil),       // 41: sextant.backup.v1.SettingText
-	(*GetReply)(nil),          // 42: sextant.backup.v1.GetReply
-	(*Task)(nil),              // 43: sextant.backup.v1.Task
-	(*Outcome)(nil),           // 44: sextant.backup.v1.Outcome
-	(*PollRequest)(nil),       // 45: sextant.backup.v1.PollRequest
-	(*Fenced)(nil),            // 46: sextant.backup.v1.Fenced
-	(*PollReply)(nil),         // 47: sextant.backup.v1.PollReply
-	(*Saved)(nil),             // 48: sextant.backup.v1.Saved
-	(*Header)(nil),            // 49: sextant.backup.v1.Header
-	(*Store)(nil),             // 50: sextant.backup.v1.Store
-	nil,                       // 51: sextant.backup.v1.PollRequest.SlotsEntry
-	(*metadatapb.Volume)(nil), // 52: sextant.metadata.v1.Volume
+	(*RequestCheck)(nil),      // 28: sextant.backup.v1.RequestCheck
+	(*MoveOrigin)(nil),        // 29: sextant.backup.v1.MoveOrigin
+	(*Draw)(nil),              // 30: sextant.backup.v1.Draw
+	(*Confirm)(nil),           // 31: sextant.backup.v1.Confirm
+	(*Claim)(nil),             // 32: sextant.backup.v1.Claim
+	(*LostStore)(nil),         // 33: sextant.backup.v1.LostStore
+	(*Found)(nil),             // 34: sextant.backup.v1.Found
+	(*VolumeRevision)(nil),    // 35: sextant.backup.v1.VolumeRevision
+	(*Published)(nil),         // 36: sextant.backup.v1.Published
+	(*Tick)(nil),              // 37: sextant.backup.v1.Tick
+	(*ChangeReply)(nil),       // 38: sextant.backup.v1.ChangeReply
+	(*GetRequest)(nil),        // 39: sextant.backup.v1.GetRequest
+	(*Entry)(nil),             // 40: sextant.backup.v1.Entry
+	(*Changed)(nil),           // 41: sextant.backup.v1.Changed
+	(*SettingText)(nil),       // 42: sextant.backup.v1.SettingText
+	(*GetReply)(nil),          // 43: sextant.backup.v1.GetReply
+	(*Task)(nil),              // 44: sextant.backup.v1.Task
+	(*Outcome)(nil),           // 45: sextant.backup.v1.Outcome
+	(*PollRequest)(nil),       // 46: sextant.backup.v1.PollRequest
+	(*Fenced)(nil),            // 47: sextant.backup.v1.Fenced
+	(*PollReply)(nil),         // 48: sextant.backup.v1.PollReply
+	(*Saved)(nil),             // 49: sextant.backup.v1.Saved
+	(*Header)(nil),            // 50: sextant.backup.v1.Header
+	(*Store)(nil),             // 51: sextant.backup.v1.Store
+	nil,                       // 52: sextant.backup.v1.PollRequest.SlotsEntry
+	(*metadatapb.Volume)(nil), // 53: sextant.metadata.v1.Volume
 }
 var file_internal_backup_backuppb_backup_proto_depIdxs = []int32{
 	0,  // 0: sextant.backup.v1.Head.pack:type_name -> sextant.backup.v1.Pack
@@ -4478,7 +4562,7 @@ var file_internal_backup_backuppb_backup_proto_depIdxs = []int32{
 	6,  // 12: sextant.backup.v1.Record.cloned:type_name -> sextant.backup.v1.Cloned
 	5,  // 13: sextant.backup.v1.Record.origins:type_name -> sextant.backup.v1.Origin
 	8,  // 14: sextant.backup.v1.Record.damage:type_name -> sextant.backup.v1.Damage
-	52, // 15: sextant.backup.v1.Record.last:type_name -> sextant.metadata.v1.Volume
+	53, // 15: sextant.backup.v1.Record.last:type_name -> sextant.metadata.v1.Volume
 	11, // 16: sextant.backup.v1.Cluster.confirmed:type_name -> sextant.backup.v1.Token
 	12, // 17: sextant.backup.v1.Cluster.keep:type_name -> sextant.backup.v1.Retention
 	15, // 18: sextant.backup.v1.Op.begin:type_name -> sextant.backup.v1.Begin
@@ -4495,73 +4579,75 @@ var file_internal_backup_backuppb_backup_proto_depIdxs = []int32{
 	26, // 29: sextant.backup.v1.Op.end_delete:type_name -> sextant.backup.v1.EndDelete
 	27, // 30: sextant.backup.v1.Op.check:type_name -> sextant.backup.v1.Check
 	8,  // 31: sextant.backup.v1.Op.damage:type_name -> sextant.backup.v1.Damage
-	28, // 32: sextant.backup.v1.Op.move_origin:type_name -> sextant.backup.v1.MoveOrigin
-	29, // 33: sextant.backup.v1.Op.draw:type_name -> sextant.backup.v1.Draw
-	30, // 34: sextant.backup.v1.Op.confirm:type_name -> sextant.backup.v1.Confirm
-	31, // 35: sextant.backup.v1.Op.claim:type_name -> sextant.backup.v1.Claim
-	32, // 36: sextant.backup.v1.Op.lost_store:type_name -> sextant.backup.v1.LostStore
-	33, // 37: sextant.backup.v1.Op.found:type_name -> sextant.backup.v1.Found
-	35, // 38: sextant.backup.v1.Op.published:type_name -> sextant.backup.v1.Published
-	36, // 39: sextant.backup.v1.Op.tick:type_name -> sextant.backup.v1.Tick
-	0,  // 40: sextant.backup.v1.Begin.seen:type_name -> sextant.backup.v1.Pack
-	2,  // 41: sextant.backup.v1.Begin.follows:type_name -> sextant.backup.v1.Head
-	3,  // 42: sextant.backup.v1.Report.session:type_name -> sextant.backup.v1.Session
-	2,  // 43: sextant.backup.v1.Report.head:type_name -> sextant.backup.v1.Head
-	0,  // 44: sextant.backup.v1.Advance.seen:type_name -> sextant.backup.v1.Pack
-	2,  // 45: sextant.backup.v1.Advance.head:type_name -> sextant.backup.v1.Head
-	0,  // 46: sextant.backup.v1.Foreign.pack:type_name -> sextant.backup.v1.Pack
-	4,  // 47: sextant.backup.v1.Pin.snapshot:type_name -> sextant.backup.v1.Snapshot
-	0,  // 48: sextant.backup.v1.Compacted.seen:type_name -> sextant.backup.v1.Pack
-	0,  // 49: sextant.backup.v1.Check.seen:type_name -> sextant.backup.v1.Pack
-	2,  // 50: sextant.backup.v1.Check.end:type_name -> sextant.backup.v1.Head
-	4,  // 51: sextant.backup.v1.Check.snapshots:type_name -> sextant.backup.v1.Snapshot
-	5,  // 52: sextant.backup.v1.Check.origins:type_name -> sextant.backup.v1.Origin
-	11, // 53: sextant.backup.v1.Draw.seen:type_name -> sextant.backup.v1.Token
-	11, // 54: sextant.backup.v1.Draw.reuse:type_name -> sextant.backup.v1.Token
-	11, // 55: sextant.backup.v1.Confirm.token:type_name -> sextant.backup.v1.Token
-	11, // 56: sextant.backup.v1.Confirm.seen:type_name -> sextant.backup.v1.Token
-	11, // 57: sextant.backup.v1.Claim.seen:type_name -> sextant.backup.v1.Token
-	12, // 58: sextant.backup.v1.Claim.keep:type_name -> sextant.backup.v1.Retention
-	34, // 59: sextant.backup.v1.Published.volumes:type_name -> sextant.backup.v1.VolumeRevision
-	16, // 60: sextant.backup.v1.Tick.reports:type_name -> sextant.backup.v1.Report
-	13, // 61: sextant.backup.v1.ChangeReply.cluster:type_name -> sextant.backup.v1.Cluster
-	10, // 62: sextant.backup.v1.ChangeReply.record:type_name -> sextant.backup.v1.Record
-	11, // 63: sextant.backup.v1.ChangeReply.token:type_name -> sextant.backup.v1.Token
-	2,  // 64: sextant.backup.v1.Entry.head:type_name -> sextant.backup.v1.Head
-	10, // 65: sextant.backup.v1.Changed.record:type_name -> sextant.backup.v1.Record
-	52, // 66: sextant.backup.v1.Changed.volume:type_name -> sextant.metadata.v1.Volume
-	13, // 67: sextant.backup.v1.GetReply.cluster:type_name -> sextant.backup.v1.Cluster
-	10, // 68: sextant.backup.v1.GetReply.records:type_name -> sextant.backup.v1.Record
-	39, // 69: sextant.backup.v1.GetReply.entries:type_name -> sextant.backup.v1.Entry
-	40, // 70: sextant.backup.v1.GetReply.changed:type_name -> sextant.backup.v1.Changed
-	41, // 71: sextant.backup.v1.GetReply.settings:type_name -> sextant.backup.v1.SettingText
-	43, // 72: sextant.backup.v1.Outcome.task:type_name -> sextant.backup.v1.Task
-	16, // 73: sextant.backup.v1.PollRequest.reports:type_name -> sextant.backup.v1.Report
-	43, // 74: sextant.backup.v1.PollRequest.running:type_name -> sextant.backup.v1.Task
-	44, // 75: sextant.backup.v1.PollRequest.ended:type_name -> sextant.backup.v1.Outcome
-	51, // 76: sextant.backup.v1.PollRequest.slots:type_name -> sextant.backup.v1.PollRequest.SlotsEntry
-	3,  // 77: sextant.backup.v1.Fenced.session:type_name -> sextant.backup.v1.Session
-	13, // 78: sextant.backup.v1.PollReply.cluster:type_name -> sextant.backup.v1.Cluster
-	43, // 79: sextant.backup.v1.PollReply.tasks:type_name -> sextant.backup.v1.Task
-	46, // 80: sextant.backup.v1.PollReply.fenced:type_name -> sextant.backup.v1.Fenced
-	49, // 81: sextant.backup.v1.Saved.header:type_name -> sextant.backup.v1.Header
-	10, // 82: sextant.backup.v1.Saved.record:type_name -> sextant.backup.v1.Record
-	11, // 83: sextant.backup.v1.Header.tokens:type_name -> sextant.backup.v1.Token
-	50, // 84: sextant.backup.v1.Header.stores:type_name -> sextant.backup.v1.Store
-	11, // 85: sextant.backup.v1.Store.confirmed:type_name -> sextant.backup.v1.Token
-	45, // 86: sextant.backup.v1.Backups.Poll:input_type -> sextant.backup.v1.PollRequest
-	38, // 87: sextant.backup.v1.Backups.Get:input_type -> sextant.backup.v1.GetRequest
-	14, // 88: sextant.backup.v1.Backups.Change:input_type -> sextant.backup.v1.Op
-	14, // 89: sextant.backup.v1.Backups.Administer:input_type -> sextant.backup.v1.Op
-	47, // 90: sextant.backup.v1.Backups.Poll:output_type -> sextant.backup.v1.PollReply
-	42, // 91: sextant.backup.v1.Backups.Get:output_type -> sextant.backup.v1.GetReply
-	37, // 92: sextant.backup.v1.Backups.Change:output_type -> sextant.backup.v1.ChangeReply
-	37, // 93: sextant.backup.v1.Backups.Administer:output_type -> sextant.backup.v1.ChangeReply
-	90, // [90:94] is the sub-list for method output_type
-	86, // [86:90] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	29, // 32: sextant.backup.v1.Op.move_origin:type_name -> sextant.backup.v1.MoveOrigin
+	28, // 33: sextant.backup.v1.Op.request_check:type_name -> sextant.backup.v1.RequestCheck
+	30, // 34: sextant.backup.v1.Op.draw:type_name -> sextant.backup.v1.Draw
+	31, // 35: sextant.backup.v1.Op.confirm:type_name -> sextant.backup.v1.Confirm
+	32, // 36: sextant.backup.v1.Op.claim:type_name -> sextant.backup.v1.Claim
+	33, // 37: sextant.backup.v1.Op.lost_store:type_name -> sextant.backup.v1.LostStore
+	34, // 38: sextant.backup.v1.Op.found:type_name -> sextant.backup.v1.Found
+	36, // 39: sextant.backup.v1.Op.published:type_name -> sextant.backup.v1.Published
+	37, // 40: sextant.backup.v1.Op.tick:type_name -> sextant.backup.v1.Tick
+	0,  // 41: sextant.backup.v1.Begin.seen:type_name -> sextant.backup.v1.Pack
+	2,  // 42: sextant.backup.v1.Begin.follows:type_name -> sextant.backup.v1.Head
+	3,  // 43: sextant.backup.v1.Report.session:type_name -> sextant.backup.v1.Session
+	2,  // 44: sextant.backup.v1.Report.head:type_name -> sextant.backup.v1.Head
+	0,  // 45: sextant.backup.v1.Advance.seen:type_name -> sextant.backup.v1.Pack
+	2,  // 46: sextant.backup.v1.Advance.head:type_name -> sextant.backup.v1.Head
+	0,  // 47: sextant.backup.v1.Foreign.pack:type_name -> sextant.backup.v1.Pack
+	4,  // 48: sextant.backup.v1.Pin.snapshot:type_name -> sextant.backup.v1.Snapshot
+	0,  // 49: sextant.backup.v1.Compacted.seen:type_name -> sextant.backup.v1.Pack
+	0,  // 50: sextant.backup.v1.Check.seen:type_name -> sextant.backup.v1.Pack
+	2,  // 51: sextant.backup.v1.Check.end:type_name -> sextant.backup.v1.Head
+	4,  // 52: sextant.backup.v1.Check.snapshots:type_name -> sextant.backup.v1.Snapshot
+	5,  // 53: sextant.backup.v1.Check.origins:type_name -> sextant.backup.v1.Origin
+	11, // 54: sextant.backup.v1.Draw.seen:type_name -> sextant.backup.v1.Token
+	11, // 55: sextant.backup.v1.Draw.reuse:type_name -> sextant.backup.v1.Token
+	11, // 56: sextant.backup.v1.Confirm.token:type_name -> sextant.backup.v1.Token
+	11, // 57: sextant.backup.v1.Confirm.seen:type_name -> sextant.backup.v1.Token
+	11, // 58: sextant.backup.v1.Claim.seen:type_name -> sextant.backup.v1.Token
+	12, // 59: sextant.backup.v1.Claim.keep:type_name -> sextant.backup.v1.Retention
+	35, // 60: sextant.backup.v1.Published.volumes:type_name -> sextant.backup.v1.VolumeRevision
+	16, // 61: sextant.backup.v1.Tick.reports:type_name -> sextant.backup.v1.Report
+	13, // 62: sextant.backup.v1.ChangeReply.cluster:type_name -> sextant.backup.v1.Cluster
+	10, // 63: sextant.backup.v1.ChangeReply.record:type_name -> sextant.backup.v1.Record
+	11, // 64: sextant.backup.v1.ChangeReply.token:type_name -> sextant.backup.v1.Token
+	2,  // 65: sextant.backup.v1.Entry.head:type_name -> sextant.backup.v1.Head
+	10, // 66: sextant.backup.v1.Changed.record:type_name -> sextant.backup.v1.Record
+	53, // 67: sextant.backup.v1.Changed.volume:type_name -> sextant.metadata.v1.Volume
+	13, // 68: sextant.backup.v1.GetReply.cluster:type_name -> sextant.backup.v1.Cluster
+	10, // 69: sextant.backup.v1.GetReply.records:type_name -> sextant.backup.v1.Record
+	40, // 70: sextant.backup.v1.GetReply.entries:type_name -> sextant.backup.v1.Entry
+	41, // 71: sextant.backup.v1.GetReply.changed:type_name -> sextant.backup.v1.Changed
+	42, // 72: sextant.backup.v1.GetReply.settings:type_name -> sextant.backup.v1.SettingText
+	44, // 73: sextant.backup.v1.Outcome.task:type_name -> sextant.backup.v1.Task
+	16, // 74: sextant.backup.v1.PollRequest.reports:type_name -> sextant.backup.v1.Report
+	44, // 75: sextant.backup.v1.PollRequest.running:type_name -> sextant.backup.v1.Task
+	45, // 76: sextant.backup.v1.PollRequest.ended:type_name -> sextant.backup.v1.Outcome
+	52, // 77: sextant.backup.v1.PollRequest.slots:type_name -> sextant.backup.v1.PollRequest.SlotsEntry
+	3,  // 78: sextant.backup.v1.Fenced.session:type_name -> sextant.backup.v1.Session
+	13, // 79: sextant.backup.v1.PollReply.cluster:type_name -> sextant.backup.v1.Cluster
+	44, // 80: sextant.backup.v1.PollReply.tasks:type_name -> sextant.backup.v1.Task
+	47, // 81: sextant.backup.v1.PollReply.fenced:type_name -> sextant.backup.v1.Fenced
+	50, // 82: sextant.backup.v1.Saved.header:type_name -> sextant.backup.v1.Header
+	10, // 83: sextant.backup.v1.Saved.record:type_name -> sextant.backup.v1.Record
+	11, // 84: sextant.backup.v1.Header.tokens:type_name -> sextant.backup.v1.Token
+	51, // 85: sextant.backup.v1.Header.stores:type_name -> sextant.backup.v1.Store
+	11, // 86: sextant.backup.v1.Header.confirmed:type_name -> sextant.backup.v1.Token
+	11, // 87: sextant.backup.v1.Store.confirmed:type_name -> sextant.backup.v1.Token
+	46, // 88: sextant.backup.v1.Backups.Poll:input_type -> sextant.backup.v1.PollRequest
+	39, // 89: sextant.backup.v1.Backups.Get:input_type -> sextant.backup.v1.GetRequest
+	14, // 90: sextant.backup.v1.Backups.Change:input_type -> sextant.backup.v1.Op
+	14, // 91: sextant.backup.v1.Backups.Administer:input_type -> sextant.backup.v1.Op
+	48, // 92: sextant.backup.v1.Backups.Poll:output_type -> sextant.backup.v1.PollReply
+	43, // 93: sextant.backup.v1.Backups.Get:output_type -> sextant.backup.v1.GetReply
+	38, // 94: sextant.backup.v1.Backups.Change:output_type -> sextant.backup.v1.ChangeReply
+	38, // 95: sextant.backup.v1.Backups.Administer:output_type -> sextant.backup.v1.ChangeReply
+	92, // [92:96] is the sub-list for method output_type
+	88, // [88:92] is the sub-list for method input_type
+	88, // [88:88] is the sub-list for extension type_name
+	88, // [88:88] is the sub-list for extension extendee
+	0,  // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_internal_backup_backuppb_backup_proto_init() }
@@ -4585,6 +4671,7 @@ func file_internal_backup_backuppb_backup_proto_init() {
 		(*Op_Check)(nil),
 		(*Op_Damage)(nil),
 		(*Op_MoveOrigin)(nil),
+		(*Op_RequestCheck)(nil),
 		(*Op_Draw)(nil),
 		(*Op_Confirm)(nil),
 		(*Op_Claim)(nil),
@@ -4593,12 +4680,12 @@ func file_internal_backup_backuppb_backup_proto_init() {
 		(*Op_Published)(nil),
 		(*Op_Tick)(nil),
 	}
-	file_internal_backup_backuppb_backup_proto_msgTypes[38].OneofWrappers = []any{
+	file_internal_backup_backuppb_backup_proto_msgTypes[39].OneofWrappers = []any{
 		(*GetRequest_Volume)(nil),
 		(*GetRequest_After)(nil),
 		(*GetRequest_Publication)(nil),
 	}
-	file_internal_backup_backuppb_backup_proto_msgTypes[48].OneofWrappers = []any{
+	file_internal_backup_backuppb_backup_proto_msgTypes[49].OneofWrappers = []any{
 		(*Saved_Header)(nil),
 		(*Saved_Record)(nil),
 	}
@@ -4608,7 +4695,7 @@ func file_internal_backup_backuppb_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_backup_backuppb_backup_proto_rawDesc), len(file_internal_backup_backuppb_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   52,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

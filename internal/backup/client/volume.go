@@ -38,10 +38,9 @@ func (c *Client) Sync(ctx context.Context, id block.VolumeID) (record.Record, er
 	return c.change(ctx, 0, id, &pb.Op{Body: &pb.Op_Sync{Sync: &pb.Sync{}}})
 }
 
-// Advance fences the session of a volume that no gateway has, and commits the Followable end of its
-// chain as the head (K32). It needs no token, opening or key. It also commits a clone's first pack,
-// and works while an older gateway has the volume. Error kinds: Held: a session is running, so use
-// TakeMoment or wait; Stale; Invalid: the pack is not Followable.
+// Advance commits the Followable end of the chain in the store as the head (K32). It needs no token,
+// opening or key, and does not disturb a running session. It also commits a clone's first pack.
+// Error kinds: Stale; Invalid: the pack is not Followable.
 func (c *Client) Advance(ctx context.Context, seen record.Record, end record.Head) (record.Record, error) {
 	return c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Advance{Advance: &pb.Advance{
 		Seen: seen.Head.Pack.PB(), Opened: uint32(seen.Opened), Head: end.PB(),
@@ -130,7 +129,15 @@ func (c *Client) Checked(ctx context.Context, seen record.Record, found record.C
 		Name: record.Text(found.Name), Snapshots: record.Map(found.Snapshots, record.Snapshot.PB), Origins: record.Map(found.Origins, record.Origin.PB),
 		Lost:    record.Map(found.Lost, func(n block.MomentNumber) uint64 { return uint64(n) }),
 		Sources: record.Map(found.Sources, metadata.IDToPB[block.VolumeID]), Unreadable: record.Text(found.Unreadable), Content: found.Content, Gone: found.Gone,
+		Republish: found.Republish, Suspect: seen.Suspect,
 	}}})
+}
+
+// RequestCheck makes a check due at once, because an object seems to be missing. The cluster is not
+// healthy until the check has decided.
+func (c *Client) RequestCheck(ctx context.Context, id block.VolumeID) error {
+	_, err := c.change(ctx, 0, id, &pb.Op{Body: &pb.Op_RequestCheck{RequestCheck: &pb.RequestCheck{}}})
+	return err
 }
 
 // ReportDamage records a fault, for which the volume then owes a repair (K39). A fault that is known

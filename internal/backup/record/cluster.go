@@ -106,7 +106,8 @@ type Entry struct {
 // Changed is a volume to be published.
 type Changed struct {
 	Record Record
-	// Volume has the wrapped keys. For a purged volume it is the last description, or has only the
+	// Volume has the settings and the wrapped keys. Its PGs is 1 if it has any group.
+	// For a purged volume it is the last description, or has only the
 	// ID and name if that is published already and the change is to its snapshots or Deletion.
 	Volume metadata.Volume
 }

@@ -155,18 +155,18 @@ func (r Record) PB() *pb.Record {
 	return &pb.Record{
 		Volume: metadata.IDToPB(r.Volume), Name: r.Name, State: uint32(r.State), DeletedAt: TimePB(r.DeletedAt),
 		PastNames: Map(r.PastNames, func(n PastName) *pb.PastName { return &pb.PastName{Name: n.Name, Until: TimePB(n.Until)} }),
-		Revision:  uint64(r.Revision), Published: uint64(r.Published), ChangedAt: TimePB(r.ChangedAt),
+		Revision:  uint64(r.Revision), Published: uint64(r.Published), ChangedAt: TimePB(r.ChangedAt), TrashedAt: TimePB(r.TrashedAt),
 
 		Opened: uint32(r.Opened), Legacy: uint32(r.Legacy), Epoch: uint32(r.Epoch), Session: r.Session.PB(), SessionOpening: uint32(r.SessionOpening),
 		Fenced: r.Fenced, Writers: Map(r.Writers, Session.PB), Head: r.Head.PB(), Highest: uint64(r.Highest), Final: r.Final, Unproven: r.Unproven,
-		ClosedAt: TimePB(r.ClosedAt), Foreign: r.Foreign.PB(), Claimed: r.Claimed,
+		ClosedAt: TimePB(r.ClosedAt), Foreign: r.Foreign.PB(), Claimed: r.Claimed, Incomplete: r.Incomplete,
 
 		Snapshots: Map(r.Snapshots, Snapshot.PB), Origins: Map(r.Origins, Origin.PB), OriginElsewhere: r.OriginElsewhere,
 		Cloned: Map(r.Cloned, func(c Cloned) *pb.Cloned { return &pb.Cloned{Point: c.Point.PB(), Clones: uint32(c.Clones)} }),
 		Floor:  uint64(r.Floor), FloorTime: TimePB(r.FloorTime), Compactor: uint64(r.Compactor), CompactAt: TimePB(r.CompactAt),
 		Deletion: uint32(r.Deletion), DeleteAt: TimePB(r.DeleteAt),
 
-		Adopted: uint64(r.Adopted), CheckedAt: TimePB(r.CheckedAt), VerifiedAt: TimePB(r.VerifiedAt), Unreadable: r.Unreadable,
+		Adopted: uint64(r.Adopted), CheckedAt: TimePB(r.CheckedAt), VerifiedAt: TimePB(r.VerifiedAt), Unreadable: r.Unreadable, Suspect: r.Suspect,
 		Sources: Map(r.Sources, metadata.IDToPB[block.VolumeID]), Damage: Map(r.Damage, Damage.PB), DamageCount: uint64(r.DamageCount),
 	}
 }
@@ -178,11 +178,13 @@ func FromPB(p *pb.Record, g Generation) Record {
 		Volume:     VolumeFromPB(p.GetVolume()), Name: p.GetName(), State: State(p.GetState()), DeletedAt: TimeFromPB(p.GetDeletedAt()),
 		PastNames: Map(p.GetPastNames(), func(n *pb.PastName) PastName { return PastName{Name: n.GetName(), Until: TimeFromPB(n.GetUntil())} }),
 		Revision:  Revision(p.GetRevision()), Published: Revision(p.GetPublished()), ChangedAt: TimeFromPB(p.GetChangedAt()),
+		TrashedAt: TimeFromPB(p.GetTrashedAt()),
 
 		Opened: block.VolumeEpoch(p.GetOpened()), Legacy: block.VolumeEpoch(p.GetLegacy()), Epoch: block.VolumeEpoch(p.GetEpoch()),
 		Session: SessionFromPB(p.GetSession()), SessionOpening: block.VolumeEpoch(p.GetSessionOpening()), Fenced: p.GetFenced(),
 		Writers: Map(p.GetWriters(), SessionFromPB), Head: HeadFromPB(p.GetHead()), Highest: block.MomentNumber(p.GetHighest()),
 		Final: p.GetFinal(), Unproven: p.GetUnproven(), ClosedAt: TimeFromPB(p.GetClosedAt()), Foreign: PackFromPB(p.GetForeign()), Claimed: p.GetClaimed(),
+		Incomplete: p.GetIncomplete(),
 
 		Snapshots: Map(p.GetSnapshots(), SnapshotFromPB), Origins: Map(p.GetOrigins(), OriginFromPB), OriginElsewhere: p.GetOriginElsewhere(),
 		Cloned: Map(p.GetCloned(), func(c *pb.Cloned) Cloned { return Cloned{Point: PointFromPB(c.GetPoint()), Clones: int(c.GetClones())} }),
@@ -191,7 +193,7 @@ func FromPB(p *pb.Record, g Generation) Record {
 
 		Adopted: Generation(p.GetAdopted()), CheckedAt: TimeFromPB(p.GetCheckedAt()), VerifiedAt: TimeFromPB(p.GetVerifiedAt()),
 		Unreadable: p.GetUnreadable(), Sources: Map(p.GetSources(), VolumeFromPB), Damage: Map(p.GetDamage(), DamageFromPB),
-		DamageCount: DamageNumber(p.GetDamageCount()),
+		DamageCount: DamageNumber(p.GetDamageCount()), Suspect: p.GetSuspect(),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
 )
 
 type (
@@ -157,6 +158,7 @@ type Record struct {
 	Name      string
 	State     State
 	DeletedAt time.Time  // when it was trashed, and later when it was purged
+	TrashedAt time.Time  // when it lost its name; zero if that is not known
 	PastNames []PastName // the oldest first
 	// Revision is that of the last change. The store has the volume's description up to Published.
 	Revision, Published Revision
@@ -183,7 +185,9 @@ type Record struct {
 	Final bool
 	// Unproven means that Final is unset only because the last writer was an older gateway.
 	Unproven bool
-	ClosedAt time.Time // when an upload became owed, if that is known
+	// Incomplete means that the store is known to lack writes, because it had less than the head.
+	Incomplete bool
+	ClosedAt   time.Time // when an upload became owed, if that is known
 	// Foreign is a pack of an unknown writer beyond the head. It stops this backup until a claim.
 	Foreign Pack
 	// Claimed is set from a claim until the history is this cluster's again. See Disowned.
@@ -206,6 +210,8 @@ type Record struct {
 	Adopted Generation
 	// CheckedAt is the time of the last check, and VerifiedAt of the last that read all data.
 	CheckedAt, VerifiedAt time.Time
+	// Suspect means that a reader has missed an object, and that a check is owed.
+	Suspect bool
 	// Unreadable is why the last check could not read the history. That blocks expiry of this
 	// backup and of Sources.
 	Unreadable  string
@@ -246,7 +252,7 @@ func (r *Record) Judge(p Pack) Verdict {
 	case p.Session() == r.Session:
 		return Followable
 	case p.Epoch <= r.Legacy:
-		if r.Session == (Session{}) || r.Session.Epoch < r.Legacy {
+		if r.Session == (Session{}) || r.Session.Epoch < r.Legacy || r.OwesAdoption() && r.Fenced {
 			return Followable
 		}
 		return Superseded
@@ -257,6 +263,8 @@ func (r *Record) Judge(p Pack) Verdict {
 		return Superseded
 	case r.Claimed:
 		return Disowned
+	case mutant.On(mutant.FollowsUnknownWriter):
+		return Followable
 	}
 	return Foreign
 }

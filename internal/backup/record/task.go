@@ -131,6 +131,8 @@ type Check struct {
 	Sources    []block.VolumeID
 	Content    bool     // all data was read
 	Gone       []string // objects in Record.Damage that the history no longer needs
+	// Republish means that the volume's record in the store, or the catalog, is missing or damaged.
+	Republish bool
 }
 
 // Compacted is the result of compacting a backup until nothing was left to do.

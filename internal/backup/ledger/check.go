@@ -1,0 +1,213 @@
+package ledger
+
+import (
+	"slices"
+
+	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// found takes over a part of the store's listing. Unknown backups are adopted, never deleted (K37).
+func (l *Ledger) found(volumes []block.VolumeID, more bool) {
+	for _, id := range volumes {
+		if !id.IsZero() {
+			l.discover(id)
+		}
+	}
+	if !more {
+		l.surveyed, l.surveyedAt = l.generation, l.now
+	}
+}
+
+// checked takes over the result of a check (K38). The first check of a generation is the adoption,
+// whether after an upgrade, a claim or a change of store.
+func (l *Ledger) checked(e *entry, c *pb.Check) error {
+	end, epoch := record.HeadFromPB(c.GetEnd()), block.VolumeEpoch(c.GetEpoch())
+	if max(epoch, end.Pack.Epoch) > block.MaxVolumeEpoch {
+		return block.Errorf(block.Invalid, "the check of volume %s names an epoch that cannot exist", e.label())
+	}
+	adopting, unchanged := e.Adopted != l.generation, record.Revision(c.GetRevision()) == e.Revision
+	e.Unreadable, e.Sources = record.Text(c.GetUnreadable()), nil
+	if e.Unreadable != "" {
+		e.Sources = record.Map(c.GetSources()[:min(len(c.GetSources()), record.MaxOrigins)], record.VolumeFromPB)
+	} else if record.PackFromPB(c.GetSeen()) == e.Head.Pack && e.Deletion == record.NotDeleting {
+		l.checkHead(e, end, adopting)
+	}
+	if epoch = min(max(epoch, end.Pack.Epoch), anyEpoch-2); epoch > e.Epoch && e.Deletion == record.NotDeleting {
+		e.Epoch = epoch
+		e.fence()
+	}
+	if e.Legacy == anyEpoch && e.Unreadable == "" {
+		e.Legacy = e.Epoch
+	}
+	e.Highest = max(e.Highest, block.MomentNumber(c.GetHighest()))
+	if adopting || unchanged { // otherwise a pin that was deleted in the meantime could come back
+		l.importPins(e, c)
+	}
+	if e.State == record.Purged && e.DeletedAt.IsZero() {
+		l.dateUnknown(e, c.GetName())
+	}
+	if e.Unreadable == "" {
+		l.checkFindings(e, c)
+	}
+	if adopting {
+		l.compactBy(e, l.today().Add(l.day()))
+	}
+	if c.GetRepublish() {
+		l.change(e)
+	}
+	e.Suspect = e.Suspect && !c.GetSuspect()
+	e.Adopted, e.CheckedAt = l.generation, l.now
+	return nil
+}
+
+func (l *Ledger) requestCheck(id block.VolumeID) error {
+	e, err := l.find(id)
+	if err == nil && e.Deletion == record.NotDeleting {
+		e.Suspect = true
+		l.touch(e)
+	}
+	return err
+}
+
+func (l *Ledger) checkHead(e *entry, end record.Head, adopting bool) {
+	verdict, none := l.judgePack(e, end.Pack), end.Pack == (record.Pack{})
+	switch {
+	case adopting && !e.running() && (none || verdict == record.Behind):
+		l.adoptHead(e, end)
+		if none && !e.Claimed {
+			e.Damage = nil // it was in another store
+		}
+	case verdict == record.Followable && !none:
+		l.raiseHead(e, end)
+	}
+}
+
+// importPins adopts the snapshots and origins that only the store knows.
+func (l *Ledger) importPins(e *entry, c *pb.Check) {
+	for _, o := range c.GetOrigins() {
+		l.addOrigin(e, record.OriginFromPB(o))
+	}
+	known := make(map[string]bool, len(e.Snapshots))
+	for _, s := range e.Snapshots {
+		known[s.Name] = true
+	}
+	var added []record.Snapshot
+	for _, p := range c.GetSnapshots() {
+		s := record.SnapshotFromPB(p)
+		// Two clusters may each have made MaxPins snapshots. Dropping any would let it expire.
+		if !known[s.Name] && s.Point.Number != 0 && metadata.CheckSnapshotName(s.Name) == nil && len(known) < 4*record.MaxPins {
+			known[s.Name] = true
+			added = append(added, s)
+			e.Highest = max(e.Highest, s.Point.Number)
+		}
+	}
+	if len(added) == 0 {
+		return
+	}
+	if l.cancelAutomatic(e); e.Deletion == record.NotDeleting {
+		e.Snapshots = slices.Concat(e.Snapshots, added)
+		l.change(e)
+	}
+}
+
+// dateUnknown names a backup that was found only in the store, and decides when its volume counts as
+// deleted. Before level 7 such a backup aged from its last restore point, and it keeps that age. Any
+// other may belong to a volume that was lost with the metadata, and gets the full retention.
+func (l *Ledger) dateUnknown(e *entry, name string) {
+	if block.CheckName("volume", name) == nil {
+		e.Name = name
+	}
+	e.DeletedAt = later(l.now, l.date)
+	if last := e.Head.Point.Time; l.generation == 1 && !last.IsZero() {
+		e.DeletedAt = earlier(e.DeletedAt, last)
+	}
+}
+
+// checkFindings records what a check of a readable history says about pins and damage.
+func (l *Ledger) checkFindings(e *entry, c *pb.Check) {
+	lost := make(map[block.MomentNumber]bool)
+	for _, n := range c.GetLost() {
+		lost[block.MomentNumber(n)] = true
+	}
+	e.Snapshots = record.Map(e.Snapshots, func(s record.Snapshot) record.Snapshot {
+		s.Lost = lost[s.Point.Number]
+		return s
+	})
+	e.Damage = slices.DeleteFunc(slices.Clone(e.Damage), func(d record.Damage) bool {
+		return (d.Repaired || e.State == record.Purged) && slices.Contains(c.GetGone(), d.Object)
+	})
+	if c.GetContent() {
+		e.VerifiedAt = l.now
+	}
+	if !e.Repair().Reset && (!e.running() || e.Final) {
+		e.Claimed = false
+	}
+}
+
+// damage records a fault (K39). Reporting a known one again changes nothing, so a damaged object
+// that old restore points still need is repaired only once.
+func (l *Ledger) damage(e *entry, d record.Damage) {
+	d.Extents, d.Repaired = record.MergeExtents(d.Extents), false
+	all := slices.Clone(e.Damage)
+	i := slices.IndexFunc(all, func(x record.Damage) bool { return x.Object == d.Object })
+	if i >= 0 && covers(all[i], d) {
+		return
+	}
+	if i < 0 && len(all) >= record.MaxDamage {
+		if i = slices.IndexFunc(all, func(x record.Damage) bool { return x.Repaired }); i >= 0 {
+			all, i = slices.Delete(all, i, i+1), -1
+		} else {
+			i = len(all) - 1 // the new report takes over its work
+		}
+	}
+	if i >= 0 {
+		if len(d.Extents) > 0 {
+			d.Extents = union(all[i], d)
+		}
+		all = slices.Delete(all, i, i+1)
+	}
+	e.DamageCount++
+	d.Number = e.DamageCount
+	e.Damage = append(all, d)
+	if e.Final {
+		e.Final, e.ClosedAt = false, l.now
+	}
+	e.Unproven = false
+}
+
+// union returns the extents that repair both a and b. None mean a reset.
+func union(a, b record.Damage) []record.Extent {
+	if len(a.Extents) == 0 || len(b.Extents) == 0 {
+		return nil
+	}
+	return record.MergeExtents(slices.Concat(a.Extents, b.Extents))
+}
+
+func covers(known, d record.Damage) bool {
+	return len(known.Extents) == 0 || len(d.Extents) > 0 && slices.Equal(known.Extents, union(known, d))
+}
+
+// repaired marks the damage up to a number as repaired.
+func (e *entry) repaired(upTo record.DamageNumber) {
+	if !slices.ContainsFunc(e.Damage, func(d record.Damage) bool { return !d.Repaired && d.Number <= upTo }) {
+		return
+	}
+	var kept []record.Damage
+	for _, d := range e.Damage {
+		if d.Repaired = d.Repaired || d.Number <= upTo; !d.Repaired || d.Object != "" {
+			kept = append(kept, d)
+		}
+	}
+	e.Damage, e.Suspect = kept, e.Suspect || e.Unreadable != "" // a check shows whether it can be read now
+}
+
+func (l *Ledger) moveOrigin(e *entry, address string) (Effect, error) {
+	if address == "" || len(address) > metadata.MaxText {
+		return Effect{}, block.Errorf(block.Invalid, "the origin of volume %s needs an address of 1 to %d bytes", e.label(), metadata.MaxText)
+	}
+	e.OriginElsewhere = false
+	return Effect{OriginStore: address}, nil
+}

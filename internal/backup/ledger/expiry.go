@@ -1,0 +1,245 @@
+package ledger
+
+import (
+	"slices"
+	"time"
+
+	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+)
+
+const (
+	// maxCounted bounds the time that one tick adds, so that the arithmetic cannot overflow.
+	maxCounted = 10 * 365 * 24 * time.Hour
+	// revisitDays bounds the pause between compactions of an existing volume. It makes up for a
+	// change of the retention that came while a compaction was running.
+	revisitDays = 30
+)
+
+// dateAfter returns the committed date after the leader has counted some time (K36). It follows the
+// wall clock, but advances at most a tenth faster than counted time, and never goes back.
+func (l *Ledger) dateAfter(counted time.Duration, wall time.Time) time.Time {
+	counted = min(max(counted, 0), maxCounted)
+	limit := l.date.Add(counted + counted/10)
+	if l.date.IsZero() || l.spare() || wall.Before(limit) || mutant.On(mutant.AgeByWallClock) {
+		return later(l.date, wall)
+	}
+	return limit
+}
+
+// today returns the date against which the command that is being applied lets things expire.
+func (l *Ledger) today() time.Time { return earlier(l.dateAfter(0, l.now), l.now) }
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func (l *Ledger) tick(counted time.Duration, reports []record.Report, expired []block.VolumeID) {
+	l.date = l.dateAfter(counted, l.now)
+	for _, r := range reports {
+		_ = l.report(r) // a session that was fenced learns that from its next poll
+	}
+	for _, id := range expired {
+		if e := l.entries[id]; e != nil && e.Deletion == record.NotDeleting && l.mayDelete(e, record.Automatic, l.today()) == nil {
+			_ = l.markDeleting(e, record.Automatic) // only without an epoch left, and then the backup stays
+			l.touch(e)
+		}
+	}
+}
+
+// compactBy makes compaction due at a date, unless it is due sooner.
+func (l *Ledger) compactBy(e *entry, date time.Time) {
+	if e.Head != (record.Head{}) && (e.CompactAt.IsZero() || date.Before(e.CompactAt)) {
+		e.CompactAt = date
+	}
+}
+
+// pinsKnown refuses to let anything of a backup expire while a pin on it may be unknown (K37).
+func (l *Ledger) pinsKnown(e *entry) error {
+	if !l.adopted() && !mutant.On(mutant.ExpireBeforePinsRebuilt) {
+		return block.Errorf(block.Behind, "nothing expires until gateways have checked every backup in the store; try again later")
+	}
+	for _, id := range l.unreadable.sorted() {
+		if other := l.entries[id]; other == e || slices.Contains(other.Sources, e.Volume) {
+			return block.Errorf(block.Held, "nothing of volume %s expires while the backup of volume %s cannot be read: %s", e.label(), other.label(), other.Unreadable)
+		}
+	}
+	return nil
+}
+
+func (l *Ledger) acquire(e *entry, compactor record.Writer) error {
+	switch {
+	case compactor == 0:
+		return block.Errorf(block.Invalid, "a compactor needs a writer")
+	case e.Compactor == compactor: // the same request again
+		return nil
+	case e.Deletion != record.NotDeleting:
+		return block.Errorf(block.Held, "the backup of volume %s is being deleted", e.label())
+	case e.Adopted != l.generation:
+		return block.Errorf(block.Behind, "the backup of volume %s has yet to be checked", e.label())
+	}
+	if err := l.mayChangeHistory(e); err != nil {
+		return err
+	}
+	epoch, err := e.freshEpoch(0, 0)
+	if err != nil {
+		return err
+	}
+	e.fence()
+	e.Epoch, e.Compactor = epoch, compactor
+	return nil
+}
+
+func (l *Ledger) mayChangeHistory(e *entry) error {
+	if e.Foreign != (record.Pack{}) {
+		return block.Errorf(block.Held, "another cluster has written to the backup of volume %s; stop it, then run: sextant backup claim", e.label())
+	}
+	return l.owned()
+}
+
+// holds refuses a compactor that no longer has the backup.
+func (e *entry) holds(epoch block.VolumeEpoch) error {
+	if epoch != e.Epoch || epoch < e.Opened || e.Compactor == 0 && !e.running() {
+		return block.Errorf(block.Fenced, "epoch %d no longer has the backup of volume %s", epoch, e.label())
+	}
+	return nil
+}
+
+// MayRaiseFloor reports whether the holder of epoch may drop points up to upTo, and whether that
+// needs a command.
+func (l *Ledger) MayRaiseFloor(g record.Generation, id block.VolumeID, epoch block.VolumeEpoch, upTo block.MomentNumber) (changes bool, err error) {
+	e, err := l.find(id)
+	if err != nil || g != l.generation {
+		return false, block.Errorf(block.Fenced, "epoch %d no longer has the backup of volume %s", epoch, id)
+	}
+	if err := e.holds(epoch); err != nil {
+		return false, err
+	}
+	if err := l.mayChangeHistory(e); err != nil || upTo == 0 {
+		return false, err
+	}
+	if upTo > e.Head.Point.Number {
+		return false, block.Errorf(block.Behind, "restore point %d of volume %s is not committed yet", upTo, e.label())
+	}
+	return upTo > e.Floor, l.pinsKnown(e)
+}
+
+func (l *Ledger) raiseFloor(e *entry, epoch block.VolumeEpoch, upTo block.MomentNumber) error {
+	_, err := l.MayRaiseFloor(l.generation, e.Volume, epoch, upTo)
+	if err == nil {
+		e.Floor = max(e.Floor, upTo)
+	}
+	return err
+}
+
+func (l *Ledger) compacted(e *entry, c *pb.Compacted) (effect Effect, err error) {
+	if err := e.holds(block.VolumeEpoch(c.GetEpoch())); err != nil {
+		return effect, err
+	}
+	e.CompactAt = record.TimeFromPB(c.GetNext())
+	switch {
+	case record.Revision(c.GetRevision()) != e.Revision:
+		l.compactBy(e, l.today()) // a pin may have gone in the meantime
+	case record.PackFromPB(c.GetSeen()) != e.Head.Pack:
+		l.compactBy(e, l.today().Add(l.day()))
+	case e.State != record.Purged:
+		l.compactBy(e, l.today().Add(revisitDays*l.day()))
+	}
+	effect.Oldest = block.VolumeEpoch(c.GetOldest())
+	if c.GetOriginFree() {
+		effect.EndOrigin = l.backupNeedsNoOrigin(e)
+	}
+	return effect, nil
+}
+
+// expiresAt returns the date at which the last state of a purged volume has expired (K36).
+func (l *Ledger) expiresAt(e *entry) time.Time { return e.DeletedAt.Add(l.settings.Keep.Longest()) }
+
+// mayDelete applies K37 to the first step of a deletion.
+func (l *Ledger) mayDelete(e *entry, why record.Deletion, today time.Time) error {
+	if err := l.mayChangeHistory(e); err != nil {
+		return err
+	}
+	switch {
+	case len(l.clones[e.Volume]) > 0:
+		return block.Errorf(block.Held, "the backup of volume %s is needed by volumes that were made from it, or by their backups: %s", e.label(), l.cloneNames(e))
+	case e.State == record.Live && !e.excluded():
+		return block.Errorf(block.Held, "volume %s is still backed up; first run: sextant volume set %s --backup off", e.label(), e.label())
+	case why == record.Requested && e.Unreadable != "" && l.adopted():
+		return nil // deleting it is the way out
+	}
+	if err := l.pinsKnown(e); err != nil || why == record.Requested {
+		return err
+	}
+	switch {
+	case len(e.Snapshots) > 0:
+		return block.Errorf(block.Held, "the backup of volume %s has snapshots", e.label())
+	case e.State != record.Purged || e.DeletedAt.IsZero() || today.Before(l.expiresAt(e)):
+		return block.Errorf(block.Invalid, "the backup of volume %s has not expired", e.label())
+	}
+	return nil
+}
+
+func (l *Ledger) beginDelete(e *entry, why record.Deletion) error {
+	switch {
+	case why == record.NotDeleting || why > record.Requested:
+		return block.Errorf(block.Invalid, "a deletion needs a reason")
+	case why == record.Automatic && (e.Deletion == record.NotDeleting || l.today().Before(e.DeleteAt)):
+		return block.Errorf(block.Invalid, "the backup of volume %s is not due for deletion", e.label())
+	case e.Deletion != record.NotDeleting:
+		if err := l.mayDelete(e, record.Requested, l.today()); err != nil && (e.State != record.Live || l.owned() != nil) {
+			return err // a live volume's deletion is finished even if its backup was turned on again
+		}
+		if why != record.Automatic {
+			e.Deletion, e.DeleteAt = why, earlier(e.DeleteAt, l.today())
+		}
+		return nil
+	}
+	if err := l.mayDelete(e, why, l.today()); err != nil {
+		return err
+	}
+	return l.markDeleting(e, why)
+}
+
+func (l *Ledger) markDeleting(e *entry, why record.Deletion) error {
+	epoch, err := e.freshEpoch(0, 0)
+	if err != nil {
+		return err
+	}
+	e.fence()
+	e.Suspect = false
+	e.Epoch, e.Snapshots, e.Deletion, e.DeleteAt = epoch, nil, why, l.today()
+	if why == record.Automatic {
+		e.DeleteAt = e.DeleteAt.Add(l.day())
+	}
+	l.change(e)
+	return nil
+}
+
+// cancelAutomatic takes back an automatic deletion that cannot have removed anything yet.
+func (l *Ledger) cancelAutomatic(e *entry) {
+	if e.Deletion == record.Automatic && l.date.Before(e.DeleteAt) {
+		e.Deletion, e.DeleteAt = record.NotDeleting, time.Time{}
+		l.change(e)
+	}
+}
+
+func (l *Ledger) endDelete(e *entry, epoch block.VolumeEpoch) (effect Effect) {
+	if e.Deletion == record.NotDeleting || epoch != e.Epoch { // the same request again
+		return effect
+	}
+	if e.State == record.Purged {
+		l.drop(e)
+		return effect
+	}
+	l.adoptHead(e, record.Head{})
+	e.Deletion, e.DeleteAt, e.CompactAt = record.NotDeleting, time.Time{}, time.Time{}
+	e.Damage, e.Unreadable, e.Sources, e.CheckedAt, e.VerifiedAt = nil, "", nil, time.Time{}, time.Time{}
+	l.change(e)
+	return Effect{EndOrigin: l.backupNeedsNoOrigin(e)}
+}

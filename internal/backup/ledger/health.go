@@ -1,0 +1,272 @@
+package ledger
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+const (
+	// uploadGrace, plus backup-every, is how long a detached volume may owe an upload. An attached one
+	// may be a minute behind, and a healthy cluster must have stored all writes older than two.
+	uploadGrace = 45 * time.Second
+	// lateAfter is how long a publication may be owed, or a task may fail, before status reports it.
+	lateAfter = time.Minute
+	// dateLagMost is how far the committed date may lag before status explains why nothing expires.
+	dateLagMost = 30 * 24 * time.Hour
+
+	startGateway = "start a gateway of this version, which does it by itself"
+	checkStore   = "gateways keep trying; 'sextant backup check' on a gateway's machine tests the store"
+)
+
+// Describe summarizes a volume's backup. It returns nil if the volume is not backed up.
+func (s *Scheduler) Describe(env *Env, id block.VolumeID) *metadata.VolumeBackup {
+	l, e := env.Ledger, env.Ledger.entries[id]
+	if e == nil || l.settings.Address == "" || e.State == record.Purged || e.excluded() {
+		return nil
+	}
+	b := &metadata.VolumeBackup{State: metadata.BackupPending, Restorable: e.Head.Point.Time, Checked: e.CheckedAt, Verified: e.VerifiedAt}
+	if r, ok := s.Pending(env, id); ok && r.Head.Point.Number != 0 {
+		b.Restorable = r.Head.Point.Time
+	}
+	switch {
+	case l.ownership != record.Owned || e.Foreign != (record.Pack{}) || e.Deletion != record.NotDeleting:
+		b.State = metadata.BackupStopped
+	case e.Repair().UpTo != 0 || e.Unreadable != "":
+		b.State = metadata.BackupDamaged
+	case e.Adopted != l.generation && !e.running():
+		*b = metadata.VolumeBackup{State: metadata.BackupUnchecked} // what is known is about another store
+	case s.incomplete(env, e):
+	case env.holder(e).Active:
+		b.State = metadata.BackupRunning
+	case e.Final:
+		b.State = metadata.BackupComplete
+	}
+	return b
+}
+
+// incomplete reports whether the store is known to lack writes from before it was adopted.
+func (s *Scheduler) incomplete(env *Env, e *entry) bool {
+	r, waits := s.Pending(env, e.Volume)
+	return e.Incomplete && (!waits || r.Head.Point.Number <= e.Head.Point.Number)
+}
+
+// finding is one kind of trouble. Volumes that share it are reported together.
+type finding struct {
+	warning bool
+	what    string // has %s for the volumes
+	do      string // may have VOLUME for the first of them
+}
+
+// report collects findings in the order in which they were first made.
+type report struct {
+	order   []finding
+	volumes map[finding][]string
+	details map[finding]string // of the first volume that has one
+}
+
+func (r *report) add(f finding, e *entry, detail string) {
+	if r.volumes[f] == nil {
+		r.order = append(r.order, f)
+	}
+	r.volumes[f] = append(r.volumes[f], e.label())
+	if r.details[f] == "" {
+		r.details[f] = detail
+	}
+}
+
+// Health returns what an operator should know about the backup (K33). Problems make the cluster
+// unhealthy, but they are all Aside, so that a rolling restart does not wait for the backup.
+func (s *Scheduler) Health(env *Env) (problems, warnings []metadata.Problem) {
+	l := env.Ledger
+	add := func(warning bool, what, do string) {
+		p := metadata.Problem{Subject: "backup", What: what, Do: do, Aside: true, Severe: l.ownership == record.Recovered}
+		if warning {
+			warnings = append(warnings, p)
+		} else {
+			problems = append(problems, p)
+		}
+	}
+	s.follow(env)
+	if s.ownershipHealth(env, add); l.ownership == record.Recovered || l.spare() {
+		return problems, warnings // a spare store is allowed to be full
+	}
+	r := &report{volumes: make(map[finding][]string), details: make(map[finding]string)}
+	for _, id := range slices.Concat(l.existing.sorted(), l.troubled.sorted()) {
+		e := l.entries[id]
+		if e.OriginElsewhere && e.lazy() {
+			r.add(finding{true, "a former backup store is still needed by %s", "keep that store until 'sextant volume show VOLUME' no longer says that it reads from it, or copy its objects to the present store"}, e, e.volume.Origin.Store)
+		}
+		if l.settings.Address != "" {
+			s.historyHealth(env, e, r)
+			s.debtHealth(env, e, r)
+		}
+	}
+	for _, f := range r.order {
+		names := r.volumes[f]
+		slices.Sort(names)
+		volumes := "volume " + names[0]
+		if len(names) > 1 {
+			volumes = "volumes " + listNames(names)
+		}
+		add(f.warning, withDetail(fmt.Sprintf(f.what, volumes), r.details[f]), strings.ReplaceAll(f.do, "VOLUME", names[0]))
+	}
+	if l.settings.Address != "" && l.ownership == record.Owned {
+		s.clusterHealth(env, add)
+	}
+	return problems, warnings
+}
+
+func withDetail(what, detail string) string {
+	if detail == "" {
+		return what
+	}
+	return what + ": " + detail
+}
+
+func (s *Scheduler) ownershipHealth(env *Env, add func(warning bool, what, do string)) {
+	switch l := env.Ledger; l.ownership {
+	case record.Recovered:
+		add(false, "has been stopped since the metadata was recovered with --accept-older, because its settings and records may be out of date",
+			"to resume it, run: sextant cluster set backup=STORE (longer retention is taken over from the store); if this cluster has no backup: sextant cluster set backup=none")
+	case record.Claiming:
+		add(false, withDetail("the store has yet to be claimed, and nothing is backed up until then", s.lastError(key{kind: record.TaskClaim})),
+			"a running gateway does it; or run: sextant backup claim")
+	case record.Conflict:
+		add(false, "another cluster with this cluster's id, such as a copy for a drill, is using "+l.settings.Address+"; no new uploads begin, and nothing is deleted",
+			"if this is the copy, give it another prefix: sextant cluster set backup=STORE; otherwise stop the copy, then run: sextant backup claim")
+	case record.Owned:
+	}
+}
+
+func (s *Scheduler) lastError(k key) string {
+	if a := s.attempts[k]; a != nil {
+		return a.err
+	}
+	return ""
+}
+
+// payable reports whether any running gateway can do a task.
+func (s *Scheduler) payable(env *Env, k key) bool {
+	for id, p := range s.gateways {
+		if p.seen.within(env.Elapsed, record.TaskLease) && s.able(env, k, id, p.keys) {
+			return true
+		}
+	}
+	return false
+}
+
+// historyHealth reports faults in what the store has.
+func (s *Scheduler) historyHealth(env *Env, e *entry, r *report) {
+	idle := e.State != record.Live || e.excluded() // nothing will repair it
+	if e.Foreign != (record.Pack{}) {
+		r.add(finding{idle, "another cluster has written to the backup of %s, which has stopped", "stop that cluster, or give it another prefix; then run: sextant backup claim"}, e, "")
+	}
+	if check := (key{record.TaskCheck, e.Volume}); e.Suspect {
+		r.add(finding{idle, "an object seems to be missing from the backup of %s, and a check is owed", s.advice(env, check)}, e, s.lastError(check))
+	}
+	if e.Unreadable != "" {
+		do := "'sextant backup verify VOLUME' names the objects; to start a new history, run: sextant backup flush VOLUME --reset"
+		if idle {
+			do = "'sextant backup verify VOLUME' names the objects; to give it up, run: sextant backup delete VOLUME"
+		}
+		r.add(finding{idle, "the backup of %s cannot be read, and nothing in it expires", do}, e, e.Unreadable)
+	}
+	if i := slices.IndexFunc(e.Damage, func(d record.Damage) bool { return !d.Repaired && !idle }); i >= 0 {
+		r.add(finding{false, "the backup of %s is damaged, and new restore points are incomplete until it is repaired",
+			"gateways repair it from the volume; if the volume is detached, 'sextant backup flush VOLUME' does it now"}, e, damageDetail(e.Damage[i]))
+	} else if len(e.Damage) > 0 {
+		r.add(finding{true, "older restore points of %s are damaged", "'sextant backup verify VOLUME' lists them; this warning ends when they have expired"}, e, damageDetail(e.Damage[0]))
+	}
+	if i := slices.IndexFunc(e.Snapshots, isLost); i >= 0 {
+		r.add(finding{true, "the store lacks snapshots of %s", "copy the objects from the former store, or run: sextant snapshot delete VOLUME@NAME"}, e, e.label()+"@"+e.Snapshots[i].Name)
+	}
+	if env.holder(e).Legacy && !e.excluded() {
+		r.add(finding{true, "an older gateway has %s; it does not record what it has uploaded, and cannot be stopped from deleting old backups", "upgrade that gateway"}, e, "gateway "+string(e.volume.Gateway))
+	}
+}
+
+func damageDetail(d record.Damage) string {
+	if len(d.Affected) > 0 {
+		return d.Detail + "; this affects " + strings.Join(d.Affected, ", ")
+	}
+	return d.Detail
+}
+
+// debtHealth reports checks and uploads that are overdue. Work that no gateway can do is only a
+// warning, unless acknowledged writes may be missing because of it.
+func (s *Scheduler) debtHealth(env *Env, e *entry, r *report) {
+	l := env.Ledger
+	if e.State != record.Live || e.excluded() || e.Foreign != (record.Pack{}) {
+		return
+	}
+	check, upload, h := key{record.TaskCheck, e.Volume}, key{record.TaskUpload, e.Volume}, env.holder(e)
+	upgrading := l.generation == 1 && env.since(l.generationAt) < l.day()
+	if wait, owed := checkDue(env, e); owed && e.Adopted == l.generation && -wait > l.day() {
+		r.add(finding{!s.payable(env, check), "the backup of %s is more than a day overdue for its check", s.advice(env, check)}, e, s.lastError(check))
+	}
+	flush := "gateways upload it by themselves; to do it now, run: sextant backup flush VOLUME"
+	switch {
+	case e.Adopted != l.generation && !e.running():
+		if e.hasGroups() || e.volume.Origin != nil {
+			lenient := upgrading || l.generation == 1 && !s.payable(env, check)
+			r.add(finding{lenient, "the store may lack %s, whose backup has yet to be checked", s.advice(env, check)}, e, s.lastError(check))
+		}
+	case e.Final || e.Repair().UpTo != 0: // historyHealth reports the repair
+	case s.incomplete(env, e) && h.Active && !h.Legacy:
+		r.add(finding{false, "the store has no complete restore point of %s with its present data", "wait for the upload; 'sextant volume show VOLUME' shows its state"}, e, "")
+	case h.Active:
+	case e.Incomplete || env.detachedFor(e, h) >= uploadGrace+l.settings.Every:
+		payable := s.payable(env, upload)
+		if !payable && e.volume.Keys != nil {
+			flush = "no running gateway has the keys; run: sextant backup flush VOLUME --with KEY"
+		} else if !payable {
+			flush = "start a gateway of this version, or run: sextant backup flush VOLUME"
+		}
+		lenient := e.Unproven && (!payable || upgrading && !e.ClosedAt.After(l.generationAt))
+		r.add(finding{lenient, "the store may lack the last writes of detached %s", flush}, e, s.lastError(upload))
+	}
+}
+
+func (s *Scheduler) advice(env *Env, k key) string {
+	if s.payable(env, k) {
+		return checkStore
+	}
+	return startGateway
+}
+
+// clusterHealth reports debts of the cluster as a whole, and tasks that keep failing.
+func (s *Scheduler) clusterHealth(env *Env, add func(warning bool, what, do string)) {
+	l, publish, token := env.Ledger, key{kind: record.TaskPublish}, key{kind: record.TaskToken}
+	if l.owesPublication() && env.since(l.changedAt) >= lateAfter {
+		newLeader := env.Elapsed-s.began < heldRecheck // gateways have not polled it yet
+		add(!s.payable(env, publish) && !newLeader, withDetail("the store lacks the latest changes to volumes or settings, so restore-cluster would not restore them", s.lastError(publish)), s.advice(env, publish))
+	}
+	if a := s.attempts[token]; a != nil && a.failing.set && !a.failing.within(env.Elapsed, lateAfter) {
+		add(!s.payable(env, token), withDetail("the cluster cannot confirm that it owns the store, so no new uploads begin", a.err), checkStore)
+	}
+	failing := make(map[record.TaskKind][]key)
+	for k, a := range s.attempts {
+		if k.kind >= record.TaskSurvey && k.kind != record.TaskUpload && a.failing.set && !a.failing.within(env.Elapsed, retryMost) {
+			failing[k.kind] = append(failing[k.kind], k)
+		}
+	}
+	for _, kind := range slices.Sorted(maps.Keys(failing)) {
+		first := slices.MinFunc(failing[kind], func(a, b key) int { return compareIDs(a.volume, b.volume) })
+		what := fmt.Sprintf("the %v task keeps failing", kind)
+		if e := l.entries[first.volume]; e != nil {
+			what += fmt.Sprintf(" for %s, such as %s", block.Counted(len(failing[kind]), "volume"), e.label())
+		}
+		add(true, withDetail(what, s.lastError(first)), checkStore)
+	}
+	if lag := env.Now.Sub(s.date(env)); lag > dateLagMost {
+		add(true, fmt.Sprintf("restore points expire %d days late, because the cluster was stopped or its clocks jumped ahead", lag/(24*time.Hour)),
+			"if the clocks are wrong, correct them; otherwise the delay shrinks by itself, or at once if you set backup=none and then the store again")
+	}
+}

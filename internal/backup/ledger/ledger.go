@@ -1,0 +1,270 @@
+package ledger
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// journalSize is how many changed records a Scheduler may fall behind before it reads them all.
+const journalSize = 8192
+
+// anyEpoch as a record's Legacy accepts whatever history the store has, until that is adopted.
+const anyEpoch = block.MaxVolumeEpoch
+
+// Settings are the cluster's settings that concern the ledger.
+type Settings struct {
+	Address string
+	Keep    record.Retention
+	Every   time.Duration // backup-every
+	Verify  time.Duration // backup-verify; 0 is off
+}
+
+// Ledger holds the backup records. A method that returns an error has changed nothing.
+type Ledger struct {
+	cluster  block.ClusterID
+	settings Settings
+	now      time.Time // the wall time of the command that is being applied
+
+	generation   record.Generation
+	generationAt time.Time
+	surveyed     record.Generation
+	surveyedAt   time.Time
+	date         time.Time // never goes back while there is a store
+	tokens
+	catalog
+
+	entries map[block.VolumeID]*entry
+	indexes
+}
+
+// entry is a record with its volume.
+type entry struct {
+	record.Record // without Generation and Cloned, which view fills in
+	// volume is what describe keeps of the volume. It is nil once a purged volume is published.
+	volume *metadata.Volume
+}
+
+type set map[block.VolumeID]struct{}
+
+func (s set) put(id block.VolumeID, member bool) {
+	if member {
+		s[id] = struct{}{}
+	} else {
+		delete(s, id)
+	}
+}
+
+func (s set) sorted() []block.VolumeID { return slices.SortedFunc(maps.Keys(s), compareIDs) }
+
+func compareIDs(a, b block.VolumeID) int { return bytes.Compare(a[:], b[:]) }
+
+// indexes follow from the entries. They keep the cost of a command or a poll independent of the
+// number of purged volumes.
+type indexes struct {
+	existing    set // live and trashed volumes
+	unpublished set
+	unadopted   set
+	troubled    set // purged volumes that status may have to name
+	unreadable  set
+	clones      map[block.VolumeID]map[block.MomentNumber]*clonedPoint // by source
+
+	journal []block.VolumeID // the last records that changed
+	changes int              // counts them; the journal ends here
+}
+
+// New returns the ledger of a cluster that has just reached record.Level.
+func New(cluster block.ClusterID, s Settings, now time.Time) *Ledger {
+	l := empty(cluster, s)
+	l.now, l.generation, l.generationAt = now, 1, now
+	if s.Address != "" {
+		l.date = now
+	}
+	l.changeCatalog()
+	return l
+}
+
+func empty(cluster block.ClusterID, s Settings) *Ledger {
+	return &Ledger{cluster: cluster, settings: s, entries: make(map[block.VolumeID]*entry), indexes: indexes{
+		existing: set{}, unpublished: set{}, unadopted: set{}, troubled: set{}, unreadable: set{},
+		clones: make(map[block.VolumeID]map[block.MomentNumber]*clonedPoint),
+	}}
+}
+
+// SetClock gives the ledger the wall time of the next command.
+func (l *Ledger) SetClock(now time.Time) { l.now = now }
+
+// touch brings the indexes up to date after a record has changed.
+func (l *Ledger) touch(e *entry) {
+	id, present := e.Volume, l.entries[e.Volume] == e
+	l.existing.put(id, present && e.State != record.Purged)
+	l.unpublished.put(id, present && e.unpublished())
+	l.unadopted.put(id, present && e.Adopted != l.generation)
+	l.unreadable.put(id, present && e.Unreadable != "")
+	l.troubled.put(id, present && e.State == record.Purged && (len(e.Damage) > 0 || e.Unreadable != "" || slices.ContainsFunc(e.Snapshots, isLost)))
+	if len(l.journal) >= 2*journalSize {
+		l.journal = append(l.journal[:0], l.journal[journalSize:]...)
+	}
+	l.journal = append(l.journal, id)
+	l.changes++
+}
+
+func isLost(s record.Snapshot) bool { return s.Lost }
+
+// changedSince returns the records that changed after the count was n. It reports false if the
+// journal no longer has them all.
+func (l *Ledger) changedSince(n int) ([]block.VolumeID, bool) {
+	behind := l.changes - n
+	if behind > len(l.journal) {
+		return nil, false
+	}
+	return l.journal[len(l.journal)-behind:], true
+}
+
+// drop removes a record, and with it the pins that it holds on others.
+func (l *Ledger) drop(e *entry) {
+	l.releaseOrigins(e, func(record.Origin) bool { return true })
+	delete(l.entries, e.Volume)
+	l.touch(e)
+}
+
+func (l *Ledger) find(id block.VolumeID) (*entry, error) {
+	if e := l.entries[id]; e != nil {
+		return e, nil
+	}
+	return nil, block.Errorf(block.NotFound, "the cluster has no record of a backup of volume %s", id)
+}
+
+// label names the volume in messages.
+func (e *entry) label() string {
+	if e.State == record.Live {
+		return e.Name
+	}
+	return e.Volume.String()
+}
+
+func (e *entry) excluded() bool { return e.State != record.Purged && e.volume.Unsaved }
+
+func (e *entry) hasGroups() bool { return e.volume != nil && e.volume.PGs > 0 }
+
+func (e *entry) lazy() bool { return e.State != record.Purged && e.volume.Origin.Needed() }
+
+func (l *Ledger) view(e *entry) record.Record {
+	r := e.Record
+	r.Generation = l.generation
+	for _, n := range slices.Sorted(maps.Keys(l.clones[e.Volume])) {
+		c := l.clones[e.Volume][n]
+		r.Cloned = append(r.Cloned, record.Cloned{Point: c.point, Clones: len(c.by)})
+	}
+	return r
+}
+
+// Record returns a volume's record.
+func (l *Ledger) Record(id block.VolumeID) (record.Record, bool) {
+	e := l.entries[id]
+	if e == nil {
+		return record.Record{}, false
+	}
+	return l.view(e), true
+}
+
+// IDs returns the ids of all records that come after the given one, in order.
+func (l *Ledger) IDs(after block.VolumeID) []block.VolumeID {
+	var all []block.VolumeID
+	for id := range l.entries {
+		if compareIDs(id, after) > 0 {
+			all = append(all, id)
+		}
+	}
+	slices.SortFunc(all, compareIDs)
+	return all
+}
+
+// Date returns the committed date, or zero if there has never been a store.
+func (l *Ledger) Date() time.Time { return l.date }
+
+// Ownership returns whether the cluster may use its store.
+func (l *Ledger) Ownership() record.Ownership { return l.ownership }
+
+func (l *Ledger) spare() bool { return strings.HasSuffix(l.settings.Address, "?spare") }
+
+func (l *Ledger) day() time.Duration { return (&record.Cluster{Spare: l.spare()}).Day() }
+
+// adopted reports whether all pins are known (K37).
+func (l *Ledger) adopted() bool { return l.surveyed == l.generation && len(l.unadopted) == 0 }
+
+// Configure takes over changed settings. explicit means that the operator named the setting backup,
+// perhaps with the value that it had. restart means that the store may have been emptied.
+func (l *Ledger) Configure(s Settings, explicit, restart bool) {
+	before := l.settings
+	l.settings = s
+	l.changeCatalog()
+	if explicit && (l.ownership == record.Recovered || l.ownership == record.Claiming) {
+		l.ownership = record.Claiming
+		if s.Address == "" {
+			l.ownership = record.Owned
+		}
+		restart = true
+	}
+	if s.Address != before.Address {
+		if l.ownership == record.Conflict {
+			l.ownership = record.Owned // the next token shows whether the new store has one too
+		}
+		if before.Address == "" {
+			l.date = l.now
+		}
+		for _, e := range l.entries {
+			e.Foreign, e.OriginElsewhere = record.Pack{}, l.originElsewhere(e)
+		}
+		restart = true
+	}
+	if s.Keep != before.Keep {
+		for _, e := range l.entries {
+			l.compactBy(e, l.today())
+			l.touch(e)
+		}
+	} else if s.Verify != before.Verify {
+		for id := range l.entries {
+			l.touch(l.entries[id])
+		}
+	}
+	if restart {
+		l.nextGeneration()
+	}
+}
+
+// nextGeneration discards what is known about the store (K33). Every record then owes a check,
+// every existing volume a publication, and every session a new beginning.
+func (l *Ledger) nextGeneration() {
+	l.generation++
+	l.generationAt, l.confirmed = l.now, record.Token{}
+	l.changeCatalog()
+	for _, e := range l.entries {
+		e.fence()
+		if e.volume != nil {
+			l.stamp(e)
+		}
+		l.touch(e)
+	}
+}
+
+// Recover is called after --accept-older. The store may be ahead of every record, and the settings
+// may be older than the store's, so nothing is written until an operator sets backup= (K30).
+func (l *Ledger) Recover() {
+	l.ownership = record.Recovered
+	for _, e := range l.entries {
+		e.Legacy, e.Session, e.Writers, e.Foreign = anyEpoch, record.Session{}, nil, record.Pack{}
+		if e.State != record.Purged {
+			e.Final, e.Opened = !e.hasGroups(), e.volume.Epoch
+			e.Unproven = !e.Final
+		}
+		l.cancelAutomatic(e)
+	}
+	l.nextGeneration()
+}

@@ -1,0 +1,237 @@
+package ledger
+
+import (
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+const (
+	// uploadAfter leaves a session the time to say that it is closing, and a client to fail over.
+	uploadAfter = 10 * time.Second
+	// heldRecheck is how often a volume that a gateway holds is looked at. A lease ends without a command.
+	heldRecheck = 5 * time.Second
+	// originRecheck is how often a new store is searched for an origin that it lacked.
+	originRecheck = 5 * time.Minute
+	// troubleRecheck is how often an unreadable history is checked, and a blocked expiry tried.
+	troubleRecheck = time.Hour
+	// commandDeletes is how long a command has to finish its own deletion.
+	commandDeletes = time.Minute
+
+	publishEvery   = 5 * time.Second
+	headsEvery     = 10 * time.Minute
+	tokenBusyEvery = time.Minute
+	tokenIdleEvery = 10 * time.Minute
+	tokenFreshFor  = 2 * time.Minute
+)
+
+// expire is the leader's own task of beginning an automatic deletion.
+const expire = record.TaskDelete + 1
+
+// Holder is what the leader knows about the gateway that opened a volume last.
+type Holder struct {
+	Active bool          // it may still be serving the volume
+	Silent time.Duration // since its last renewal
+	Legacy bool          // it is known not to have sessions
+}
+
+// Env is what a Scheduler needs from the leader for one call.
+type Env struct {
+	Ledger  *Ledger
+	Now     time.Time     // the median wall clock
+	Elapsed time.Duration // the leader's monotonic clock
+	// Holder is asked about volumes that are open.
+	Holder func(*metadata.Volume) Holder
+}
+
+func (env *Env) holder(e *entry) Holder {
+	if e.State != record.Live || !writable(e.volume) {
+		return Holder{}
+	}
+	return env.Holder(e.volume)
+}
+
+// since returns how long ago t was. A time in the future means that a clock was wrong; whatever
+// depends on it is then overdue rather than postponed.
+func (env *Env) since(t time.Time) time.Duration {
+	if d := env.Now.Sub(t); d > -time.Minute {
+		return max(d, 0)
+	}
+	return maxCounted
+}
+
+// detachedFor returns for how long nobody has been able to write to a volume.
+func (env *Env) detachedFor(e *entry, h Holder) time.Duration {
+	if writable(e.volume) {
+		return h.Silent
+	}
+	return env.since(e.ClosedAt)
+}
+
+// untilDate returns the least time in which the committed date can reach t.
+func (s *Scheduler) untilDate(env *Env, t time.Time) time.Duration {
+	if d := t.Sub(s.date(env)); d > 0 {
+		return max(d/11*10, time.Second)
+	}
+	return 0
+}
+
+// owes reports whether the cluster, or a volume, owes a task, and how long to wait before asking
+// again. A wait of 0 means that the task is due (K33).
+func (s *Scheduler) owes(env *Env, k key) (wait time.Duration, owed bool) {
+	l := env.Ledger
+	if k.volume.IsZero() {
+		wait, owed = s.clusterOwes(env, k.kind)
+	} else if e := l.entries[k.volume]; e != nil {
+		wait, owed = s.volumeOwes(env, e, k.kind)
+	}
+	return max(wait, 0), owed
+}
+
+func (s *Scheduler) clusterOwes(env *Env, kind record.TaskKind) (time.Duration, bool) {
+	l := env.Ledger
+	switch kind { //nolint:exhaustive // the other kinds concern volumes
+	case record.TaskClaim:
+		return 0, l.ownership == record.Claiming
+	case record.TaskToken:
+		every := tokenIdleEvery
+		if s.busy.within(env.Elapsed, tokenFreshFor) {
+			every = tokenBusyEvery
+		}
+		if s.listedIn != l.generation {
+			every = 0
+		}
+		return s.listed + every - env.Elapsed, !l.spare() && l.mayWriteTokens(s.publishes(l))
+	case record.TaskPublish:
+		if l.owesPublication() {
+			return publishEvery - env.since(l.publishedAt), true
+		}
+		return headsEvery - env.since(l.publishedAt), l.revision > l.published
+	case record.TaskSurvey:
+		if l.surveyed != l.generation {
+			return 0, true
+		}
+		return l.day() - env.since(l.surveyedAt), true
+	}
+	return 0, false
+}
+
+func (s *Scheduler) volumeOwes(env *Env, e *entry, kind record.TaskKind) (time.Duration, bool) {
+	l := env.Ledger
+	active := e.Deletion == record.NotDeleting && e.Foreign == (record.Pack{})
+	uploads := active && e.State == record.Live && !e.excluded()
+	switch kind { //nolint:exhaustive // the other kinds concern the cluster
+	case record.TaskCheck:
+		return checkDue(env, e)
+	case record.TaskRepair:
+		if !uploads || e.Repair().UpTo == 0 {
+			return 0, false
+		}
+		if h := env.holder(e); !h.Active || h.Legacy {
+			return heldRecheck, true
+		}
+		return 0, true
+	case record.TaskUpload:
+		if !uploads || e.Final || e.Adopted != l.generation || mutant.On(mutant.DetachedOwesNothing) {
+			return 0, false
+		}
+		if s.inUse(env, e) {
+			return heldRecheck, true
+		}
+		return uploadAfter - env.detachedFor(e, env.holder(e)), true
+	case record.TaskCompact:
+		if !active || e.CompactAt.IsZero() || e.Adopted != l.generation {
+			return 0, false
+		}
+		wait := s.untilDate(env, e.CompactAt)
+		if wait == 0 && s.inUse(env, e) {
+			wait = time.Minute // its session compacts
+		}
+		return wait, true
+	case record.TaskDelete:
+		if e.Deletion == record.NotDeleting || e.unpublished() {
+			return 0, false
+		}
+		if e.Deletion != record.Automatic {
+			return s.untilDate(env, e.DeleteAt.Add(commandDeletes)), true
+		}
+		return s.untilDate(env, e.DeleteAt), true
+	case expire:
+		if !active || e.State != record.Purged || e.DeletedAt.IsZero() || l.pinned(e) {
+			return 0, false
+		}
+		return s.untilDate(env, l.expiresAt(e)), true
+	}
+	return 0, false
+}
+
+// inUse reports whether a session may be running for the volume.
+func (s *Scheduler) inUse(env *Env, e *entry) bool {
+	return !e.excluded() && env.holder(e).Active || e.running() && !e.Final && s.closing[e.Volume].within(env.Elapsed, record.TaskLease)
+}
+
+// checkDue schedules K38. The backup of a purged volume is checked again only while it is pinned.
+func checkDue(env *Env, e *entry) (time.Duration, bool) {
+	l := env.Ledger
+	if e.Adopted != l.generation || e.Suspect {
+		return 0, true
+	}
+	age := env.since(e.lastCheck(e.CheckedAt))
+	switch {
+	case e.Deletion != record.NotDeleting:
+		return 0, false
+	case e.OriginElsewhere:
+		return originRecheck - age, true
+	case e.Unreadable != "":
+		return troubleRecheck - age, true
+	case e.Head == (record.Head{}) && e.Legacy == 0 && len(e.Snapshots) == 0, e.State == record.Purged && !l.pinned(e):
+		return 0, false
+	case pinnedBeyondHead(l, e) && !env.holder(e).Active:
+		return originRecheck - age, true // an older command has pinned it; the check advances the head
+	}
+	wait := l.day() - age
+	if l.settings.Verify > 0 {
+		wait = min(wait, verifyDue(env, e))
+	}
+	return wait, true
+}
+
+// lastCheck returns t, or when the volume was created if t is zero.
+func (e *entry) lastCheck(t time.Time) time.Time {
+	if t.IsZero() && e.volume != nil {
+		return e.volume.Created
+	}
+	return t
+}
+
+func verifyDue(env *Env, e *entry) time.Duration {
+	return env.Ledger.settings.Verify - env.since(e.lastCheck(e.VerifiedAt))
+}
+
+func pinnedBeyondHead(l *Ledger, e *entry) bool {
+	head := e.Head.Point.Number
+	for n := range l.clones[e.Volume] {
+		if n > head && e.Head != (record.Head{}) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(e.Snapshots, func(s record.Snapshot) bool { return s.Point.Number > head && !s.Lost })
+}
+
+// key identifies a task.
+type key struct {
+	kind   record.TaskKind
+	volume block.VolumeID
+}
+
+// instant is a reading of the leader's monotonic clock that may be unset.
+type instant struct {
+	at  time.Duration
+	set bool
+}
+
+func (i instant) within(now, d time.Duration) bool { return i.set && now-i.at < d }

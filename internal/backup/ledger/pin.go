@@ -1,0 +1,237 @@
+package ledger
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// A clone's pin is stored in the clone's record, as one of its Origins. The source only has an
+// index of them, so its record does not grow with the number of clones.
+
+// clonedPoint is a restore point with the volumes that pin it.
+type clonedPoint struct {
+	point record.Point
+	by    set
+}
+
+func (l *Ledger) pinned(e *entry) bool { return len(e.Snapshots) > 0 || len(l.clones[e.Volume]) > 0 }
+
+func (l *Ledger) isPinned(e *entry, n block.MomentNumber) bool {
+	return l.clones[e.Volume][n] != nil || slices.ContainsFunc(e.Snapshots, func(s record.Snapshot) bool { return s.Point.Number == n })
+}
+
+// mayPin applies K32 and K37 to a new pin. Older commands are not exact: they may pin beyond the head.
+func (l *Ledger) mayPin(e *entry, p record.Point, exact bool) error {
+	head := e.Head.Point
+	switch {
+	case e.Deletion != record.NotDeleting:
+		return block.Errorf(block.NotFound, "the backup of volume %s is being deleted", e.label())
+	case l.isPinned(e, p.Number):
+		return nil
+	case p.Number <= e.Floor && e.Floor > 0 || p.Time.Before(e.FloorTime):
+		return block.Errorf(block.NotFound, "that restore point of volume %s is older than keep-seconds, so it can no longer get a snapshot or a clone", e.label())
+	case exact && p.Number > head.Number && !mutant.On(mutant.PinBeyondHead):
+		return block.Errorf(block.Behind, "restore point %d of volume %s is not committed yet; try again", p.Number, e.label())
+	case exact && p.Number == head.Number && !p.Matches(head):
+		return block.Errorf(block.NotFound, "restore point %d of volume %s was cut off by a takeover", p.Number, e.label())
+	}
+	if r := l.view(e); len(r.Pinned()) >= record.MaxPins {
+		return block.Errorf(block.NoSpace, "volume %s has %d restore points that snapshots, clones or the backups of deleted clones need: delete some first", e.label(), record.MaxPins)
+	}
+	return nil
+}
+
+// Pin creates a snapshot. Error kinds: Invalid, NotFound, Exists, Behind, NoSpace.
+func (l *Ledger) Pin(id block.VolumeID, name string, p record.Point, exact bool) error {
+	e, err := l.find(id)
+	if err != nil {
+		return err
+	}
+	if err := metadata.CheckSnapshotName(name); err != nil {
+		return err
+	}
+	switch s, exists := e.Snapshot(name); {
+	case p.Number == 0:
+		return block.Errorf(block.Invalid, "snapshot %s of volume %s names no restore point", name, e.label())
+	case exists && s.Point.Matches(p): // the same request again
+		return nil
+	case exists:
+		return block.Errorf(block.Exists, "volume %s has a snapshot %s already", e.label(), name)
+	case len(e.Snapshots) >= record.MaxPins:
+		return block.Errorf(block.NoSpace, "volume %s has %d snapshots: delete some first", e.label(), record.MaxPins)
+	}
+	if err := l.mayPin(e, p, exact); err != nil {
+		return err
+	}
+	e.Snapshots = append(slices.Clip(e.Snapshots), record.Snapshot{Name: name, Point: p})
+	e.Highest = max(e.Highest, p.Number)
+	l.change(e)
+	l.touch(e)
+	return nil
+}
+
+// Unpin deletes a snapshot, if it exists. Error kind: NotFound, for the volume.
+func (l *Ledger) Unpin(id block.VolumeID, name string) error {
+	e, err := l.find(id)
+	if err != nil {
+		return err
+	}
+	if _, exists := e.Snapshot(name); exists {
+		e.Snapshots = slices.DeleteFunc(slices.Clone(e.Snapshots), func(s record.Snapshot) bool { return s.Name == name })
+		l.unpinned(e)
+	}
+	return nil
+}
+
+// unpinned follows the loss of a pin: something may expire now.
+func (l *Ledger) unpinned(e *entry) {
+	l.compactBy(e, l.today())
+	l.change(e)
+	l.touch(e)
+}
+
+// MayClone reports whether a new volume may pin its origin. Update then makes the pin.
+func (l *Ledger) MayClone(o *metadata.Origin) error {
+	if o == nil || o.Loose || o.Cluster != l.cluster || l.entries[o.Volume] == nil {
+		return nil
+	}
+	return l.mayPin(l.entries[o.Volume], originOf(o).Point, o.LSN != 0)
+}
+
+// addOrigin has e pin a point. Nothing expires in another cluster's backup, so that needs no pin.
+func (l *Ledger) addOrigin(e *entry, o record.Origin) {
+	same := func(x record.Origin) bool { return x.Volume == o.Volume && x.Point.Number == o.Point.Number }
+	if o.Cluster != l.cluster || o.Volume == e.Volume || o.Point.Number == 0 || len(e.Origins) >= record.MaxOrigins || slices.ContainsFunc(e.Origins, same) {
+		return
+	}
+	e.Origins = append(slices.Clip(e.Origins), o)
+	l.indexOrigin(e.Volume, o)
+	if source := l.entries[o.Volume]; source != nil {
+		l.cancelAutomatic(source)
+		l.touch(source)
+	}
+}
+
+func (l *Ledger) indexOrigin(clone block.VolumeID, o record.Origin) {
+	points := l.clones[o.Volume]
+	if points == nil {
+		points = make(map[block.MomentNumber]*clonedPoint)
+		l.clones[o.Volume] = points
+	}
+	if points[o.Point.Number] == nil {
+		points[o.Point.Number] = &clonedPoint{point: o.Point, by: set{}}
+	}
+	points[o.Point.Number].by.put(clone, true)
+}
+
+// releaseOrigins removes some of the pins that e holds.
+func (l *Ledger) releaseOrigins(e *entry, which func(record.Origin) bool) {
+	var kept []record.Origin
+	for _, o := range e.Origins {
+		if !which(o) {
+			kept = append(kept, o)
+			continue
+		}
+		points := l.clones[o.Volume]
+		by := points[o.Point.Number].by
+		if by.put(e.Volume, false); len(by) > 0 {
+			continue
+		}
+		if delete(points, o.Point.Number); len(points) == 0 {
+			delete(l.clones, o.Volume)
+		}
+		if source := l.entries[o.Volume]; source != nil {
+			l.unpinned(source)
+		}
+	}
+	e.Origins = kept
+}
+
+// backupNeedsNoOrigin releases the pins that only e's backup needed (K37). It reports whether the
+// volume is to forget its origin.
+func (l *Ledger) backupNeedsNoOrigin(e *entry) (endOrigin bool) {
+	if e.lazy() && !mutant.On(mutant.UnpinWhileLazy) {
+		return false
+	}
+	l.releaseOrigins(e, func(record.Origin) bool { return true })
+	return e.State != record.Purged && e.volume.Origin != nil && !e.lazy()
+}
+
+// DropOrigin is an older program's report that it has deleted a clone's backup. Error kind: Held.
+func (l *Ledger) DropOrigin(source, clone block.VolumeID) error {
+	e := l.entries[clone]
+	switch {
+	case e == nil:
+	case e.lazy() && !mutant.On(mutant.UnpinWhileLazy):
+		return block.Errorf(block.Held, "volume %s still reads from the restore point that it was made from, so that point is kept", e.label())
+	case e.State == record.Purged || e.volume.Origin == nil || e.lazy():
+		l.releaseOrigins(e, func(o record.Origin) bool { return o.Volume == source })
+		l.touch(e)
+	}
+	return nil
+}
+
+// Forget is an older gateway's RaiseFloor, by time. Error kinds: NotFound, Fenced; those of a conflict.
+func (l *Ledger) Forget(id block.VolumeID, epoch block.VolumeEpoch, before time.Time) error {
+	if err := l.MayForget(id, epoch); err != nil {
+		return err
+	}
+	e := l.entries[id]
+	e.FloorTime = later(e.FloorTime, before)
+	return nil
+}
+
+// MayForget reports whether an older gateway may compact.
+func (l *Ledger) MayForget(id block.VolumeID, epoch block.VolumeEpoch) error {
+	e, err := l.find(id)
+	if err != nil {
+		return err
+	}
+	if e.Epoch > epoch && (e.Compactor != 0 || e.Deletion != record.NotDeleting) {
+		return block.Errorf(block.Fenced, "another gateway has taken over the backup of volume %s", e.label())
+	}
+	return l.owned()
+}
+
+// LegacyPins returns a volume's pins in the form that older gateways know, and its FloorTime.
+func (l *Ledger) LegacyPins(id block.VolumeID) (pins []metadata.Snapshot, forgotten time.Time) {
+	e := l.entries[id]
+	if e == nil {
+		return nil, time.Time{}
+	}
+	for _, s := range e.Snapshots {
+		pins = append(pins, metadata.Snapshot{Name: s.Name, Moment: s.Point.Number, Time: s.Point.Time})
+	}
+	for _, n := range slices.Sorted(maps.Keys(l.clones[id])) {
+		c := l.clones[id][n]
+		pins = append(pins, metadata.Snapshot{Moment: n, Time: c.point.Time, For: slices.MinFunc(slices.Collect(maps.Keys(c.by)), compareIDs)})
+	}
+	return pins, e.FloorTime
+}
+
+// cloneNames lists the first volumes that pin a point of e.
+func (l *Ledger) cloneNames(e *entry) string {
+	all := set{}
+	for _, c := range l.clones[e.Volume] {
+		maps.Copy(all, c.by)
+	}
+	return listNames(record.Map(all.sorted(), func(id block.VolumeID) string { return l.entries[id].label() }))
+}
+
+// namesListed bounds the volumes that a message names.
+const namesListed = 3
+
+func listNames(names []string) string {
+	text := strings.Join(names[:min(len(names), namesListed)], ", ")
+	if more := len(names) - namesListed; more > 0 {
+		text += " and " + block.Counted(more, "other")
+	}
+	return text
+}

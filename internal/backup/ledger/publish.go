@@ -1,0 +1,115 @@
+package ledger
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+const (
+	// replyBytes bounds the records in one reply.
+	replyBytes = 4 << 20
+	// changedPerReply bounds the volumes that are published before the progress is committed.
+	changedPerReply = 256
+)
+
+// catalog is how far the store has learned of the cluster (K34).
+type catalog struct {
+	revision    record.Revision // of the last change
+	urgent      record.Revision // of the last change other than a head's
+	published   record.Revision
+	changedAt   time.Time // of the oldest urgent change that is not published
+	publishedAt time.Time
+}
+
+func (l *Ledger) owesPublication() bool { return l.urgent > l.published || len(l.unpublished) > 0 }
+
+// changeCatalog records a change that the catalog must soon have.
+func (l *Ledger) changeCatalog() {
+	if l.urgent <= l.published {
+		l.changedAt = l.now
+	}
+	l.revision++
+	l.urgent = l.revision
+}
+
+// change records a change that the volume's record in the store must soon have.
+func (l *Ledger) change(e *entry) {
+	l.changeCatalog()
+	l.stamp(e)
+}
+
+func (l *Ledger) stamp(e *entry) {
+	if e.Revision <= e.Published {
+		e.ChangedAt = l.now
+	}
+	e.Revision = l.revision
+}
+
+func (e *entry) unpublished() bool { return e.Revision > e.Published && !e.excluded() }
+
+// settle drops what a purged volume only kept for its last publication.
+func (e *entry) settle() {
+	e.ChangedAt = time.Time{}
+	if e.State == record.Purged {
+		e.volume, e.PastNames = nil, nil
+	}
+}
+
+func (l *Ledger) markPublished(p *pb.Published) {
+	for _, v := range p.GetVolumes() {
+		e := l.entries[record.VolumeFromPB(v.GetVolume())]
+		if e == nil {
+			continue
+		}
+		if e.Published = max(e.Published, min(record.Revision(v.GetRevision()), e.Revision)); e.Published == e.Revision {
+			e.settle()
+		}
+		l.touch(e)
+	}
+	if n := min(record.Revision(p.GetCatalog()), l.revision); n > l.published {
+		l.published, l.publishedAt, l.changedAt = n, l.now, l.now
+	}
+}
+
+// Publication fills a reply with what the store must learn.
+func (l *Ledger) Publication(reply *pb.GetReply) {
+	size := 0
+	for _, id := range l.unpublished.sorted() {
+		if size >= replyBytes || len(reply.Changed) >= changedPerReply {
+			reply.More = true
+			return
+		}
+		e := l.entries[id]
+		c := &pb.Changed{Record: l.view(e).PB()}
+		if e.volume != nil {
+			c.Volume = metadata.VolumeToPB(*e.volume)
+		}
+		reply.Changed, size = append(reply.Changed, c), size+proto.Size(c)
+	}
+	for _, id := range l.existing.sorted() {
+		e := l.entries[id]
+		reply.Entries = append(reply.Entries, record.Entry{
+			Volume: id, Name: e.Name, State: e.State, Revision: e.Revision, Head: e.Head,
+			Excluded: e.excluded(), Empty: !e.hasGroups() && e.volume.Origin == nil,
+		}.PB())
+	}
+}
+
+// Page fills a reply with the records that follow an id.
+func (l *Ledger) Page(after block.VolumeID, reply *pb.GetReply) {
+	size := 0
+	for _, id := range l.IDs(after) {
+		if size >= replyBytes {
+			reply.More = true
+			return
+		}
+		r := l.view(l.entries[id]).PB()
+		reply.Records, size = append(reply.Records, r), size+proto.Size(r)
+	}
+}

@@ -1,0 +1,439 @@
+package ledger
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+const (
+	// commitHeadsEvery is how often reported heads are committed, and tickEvery the date otherwise.
+	commitHeadsEvery = time.Minute
+	tickEvery        = 10 * time.Minute
+	// expiredPerTick bounds the deletions that one command begins.
+	expiredPerTick = 1024
+	// retryFirst and retryMost bound the delay before a task that is still owed is offered again.
+	retryFirst = 2 * time.Second
+	retryMost  = 10 * time.Minute
+	// urgentRetryMost replaces retryMost for tasks whose debt makes the cluster unhealthy.
+	urgentRetryMost = 30 * time.Second
+	// unableFor is how long a task is not offered to a gateway that could not do it.
+	unableFor = 10 * time.Minute
+)
+
+// Scheduler is the leader's memory of the backup. It lasts for one term.
+type Scheduler struct {
+	started    time.Time          // the wall time at which the leader's process started
+	began      time.Duration      // the term
+	firstToken record.TokenNumber // the lowest that can have been drawn in this term
+	ticked     time.Duration      // up to here, time has been added to the date
+
+	listed   time.Duration     // when a listing of tokens was last confirmed
+	listedIn record.Generation // and in which generation
+	busy     instant           // when something last needed a fresh token
+
+	reports  map[block.VolumeID]record.Report // not committed yet
+	closing  map[block.VolumeID]instant
+	gateways map[metadata.GatewayID]poller
+	attempts map[key]*attempt
+
+	ledger     *Ledger // that the queues follow
+	changes    int     // of its journal that they have seen
+	generation record.Generation
+	queues     [expire + 1]queue
+	swept      time.Duration
+}
+
+// poller is a gateway that takes tasks.
+type poller struct {
+	seen instant
+	keys bool
+}
+
+// attempt is the history of a task that has been handed out and is still owed.
+type attempt struct {
+	gateway   metadata.GatewayID // that holds the lease, if any
+	notBefore time.Duration      // the end of the lease, or of the delay after an attempt
+	delay     time.Duration
+	failing   instant // since when
+	err       string
+	unable    map[metadata.GatewayID]instant
+}
+
+// NewScheduler begins a term. started is when the leader's process started.
+func NewScheduler(env *Env, started time.Time) *Scheduler {
+	return &Scheduler{
+		started: started, began: env.Elapsed, ticked: env.Elapsed, firstToken: env.Ledger.last + 1,
+		reports: make(map[block.VolumeID]record.Report), closing: make(map[block.VolumeID]instant),
+		gateways: make(map[metadata.GatewayID]poller), attempts: make(map[key]*attempt),
+	}
+}
+
+// date returns the date that a tick would commit now.
+func (s *Scheduler) date(env *Env) time.Time {
+	return earlier(env.Ledger.dateAfter(env.Elapsed-s.ticked, env.Now), env.Now)
+}
+
+func (s *Scheduler) publishes(l *Ledger) bool { return !l.confirmedAt.Before(s.started) }
+
+// listedLately reports whether the store was seen lately, with or without a conflict.
+func (s *Scheduler) listedLately(env *Env) bool {
+	return env.Ledger.spare() || s.listedIn == env.Ledger.generation && env.Elapsed-s.listed < tokenFreshFor
+}
+
+// Cluster returns the state of the cluster's backup.
+func (s *Scheduler) Cluster(env *Env) record.Cluster {
+	l := env.Ledger
+	return record.Cluster{
+		Active: true, ID: l.cluster, Address: l.settings.Address, Spare: l.spare(), Generation: l.generation, Keep: l.settings.Keep,
+		Now: env.Now, Date: s.date(env), Ownership: l.ownership, Confirmed: l.confirmed, Fresh: l.ownership == record.Owned && s.listedLately(env),
+		Adopted: l.adopted(), Revision: l.revision, Published: l.published,
+	}
+}
+
+// NeedToken refuses to begin a session or a deletion without a fresh token (K30). Either way,
+// tokens are written more often from now on.
+func (s *Scheduler) NeedToken(env *Env) error {
+	s.busy = instant{env.Elapsed, true}
+	if err := env.Ledger.owned(); err != nil || s.listedLately(env) {
+		return err
+	}
+	return block.Errorf(block.Behind, "the cluster has yet to confirm that it owns the backup store; try again")
+}
+
+// PrepareDraw fills in the leader's part of a request for a token.
+func (s *Scheduler) PrepareDraw(env *Env, d *pb.Draw, random [16]byte) {
+	d.Random, d.Reuse, d.Publishes = random[:], nil, s.publishes(env.Ledger)
+	if last := env.Ledger.LastToken(); last.Number >= s.firstToken {
+		d.Reuse = last.PB()
+	}
+}
+
+// Drawn returns the token to write after a draw, or zero.
+func (s *Scheduler) Drawn(env *Env) record.Token {
+	if l := env.Ledger; l.mayWriteTokens(s.publishes(l)) {
+		return l.LastToken()
+	}
+	return record.Token{}
+}
+
+// Confirmed notes a committed confirmation. One of an earlier term's token proves nothing, because
+// a copy of the cluster may have that token too.
+func (s *Scheduler) Confirmed(env *Env, g record.Generation, t record.Token) {
+	if g == env.Ledger.generation && (t == (record.Token{}) || t.Number >= s.firstToken) {
+		s.listed, s.listedIn = env.Elapsed, g
+	}
+}
+
+// MayAcquire refuses a compactor while a session may be running. Error kinds: Held; those of NeedToken.
+func (s *Scheduler) MayAcquire(env *Env, id block.VolumeID) error {
+	if e := env.Ledger.entries[id]; e != nil && s.inUse(env, e) {
+		return block.Errorf(block.Held, "a gateway has volume %s, and compacts its backup", e.label())
+	}
+	return s.NeedToken(env)
+}
+
+// Pending returns the report that is waiting to be committed for a volume.
+func (s *Scheduler) Pending(env *Env, id block.VolumeID) (record.Report, bool) {
+	r, ok := s.reports[id]
+	if !ok {
+		return r, false
+	}
+	e, err := env.Ledger.accepts(r)
+	if err != nil || !addsTo(r, e) {
+		delete(s.reports, id)
+		return r, false
+	}
+	return r, true
+}
+
+func addsTo(r record.Report, e *entry) bool {
+	repairs := slices.ContainsFunc(e.Damage, func(d record.Damage) bool { return !d.Repaired && d.Number <= r.Repaired })
+	final := r.Final && !e.Final && e.SessionOpening == e.Opened && e.Repair().UpTo == 0
+	return r.Head.Pack.Compare(e.Head.Pack) > 0 || r.Head.Pack == e.Head.Pack && r.Head.Point.Number > e.Head.Point.Number || repairs || final
+}
+
+// Tick returns the operation that commits the date, the reported heads and the deletions that are
+// due, or nil if it is too early for one. The time that it counts is used up, even if the operation
+// is never committed: the date may be late, but not early.
+func (s *Scheduler) Tick(env *Env, force bool) *pb.Op {
+	l, counted := env.Ledger, env.Elapsed-s.ticked
+	if l.settings.Address == "" {
+		s.ticked = env.Elapsed
+		return nil
+	}
+	s.follow(env)
+	tick := &pb.Tick{Counted: int64(counted), Expired: record.Map(s.expired(env), metadata.IDToPB[block.VolumeID])}
+	force = force || len(tick.Expired) > 0 || counted >= tickEvery
+	if !force && counted < commitHeadsEvery {
+		return nil
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(s.reports), compareIDs) {
+		if r, ok := s.Pending(env, id); ok {
+			tick.Reports = append(tick.Reports, r.PB())
+		}
+	}
+	if !force && len(tick.Reports) == 0 {
+		return nil
+	}
+	s.ticked = env.Elapsed
+	return &pb.Op{Body: &pb.Op_Tick{Tick: tick}}
+}
+
+// expired returns backups whose automatic deletion is to begin.
+func (s *Scheduler) expired(env *Env) (all []block.VolumeID) {
+	l, q := env.Ledger, &s.queues[expire]
+	if l.owned() != nil || !l.adopted() {
+		return nil
+	}
+	for id, ok := q.first(env.Elapsed); ok && len(all) < expiredPerTick; id, ok = q.first(env.Elapsed) {
+		if !s.requeue(env, key{expire, id}) {
+			continue
+		}
+		if l.mayDelete(l.entries[id], record.Automatic, s.date(env)) != nil {
+			q.set(id, env.Elapsed+troubleRecheck)
+			continue
+		}
+		q.set(id, env.Elapsed+time.Minute) // in case the command is lost
+		all = append(all, id)
+	}
+	return all
+}
+
+// follow brings the queues up to date with the records that have changed.
+func (s *Scheduler) follow(env *Env) {
+	l := env.Ledger
+	if s.generation != l.generation {
+		s.generation = l.generation
+		clear(s.attempts) // they were about another store
+	}
+	changed, known := []block.VolumeID(nil), false
+	if s.ledger == l {
+		changed, known = l.changedSince(s.changes)
+	}
+	if !known {
+		s.queues, changed = [expire + 1]queue{}, slices.Collect(maps.Keys(l.entries))
+		maps.DeleteFunc(s.attempts, func(k key, _ *attempt) bool { return !k.volume.IsZero() && l.entries[k.volume] == nil })
+	}
+	s.ledger, s.changes = l, l.changes
+	for _, id := range changed {
+		for kind := record.TaskCheck; kind <= expire; kind++ {
+			s.requeue(env, key{kind, id})
+		}
+	}
+	if env.Elapsed-s.swept >= time.Minute {
+		s.swept = env.Elapsed
+		maps.DeleteFunc(s.closing, func(_ block.VolumeID, at instant) bool { return !at.within(env.Elapsed, record.TaskLease) })
+		maps.DeleteFunc(s.gateways, func(_ metadata.GatewayID, p poller) bool { return !p.seen.within(env.Elapsed, record.TaskLease) })
+	}
+}
+
+// requeue puts a task where it belongs in its queue, and reports whether it can be handed out now.
+func (s *Scheduler) requeue(env *Env, k key) bool {
+	q, a := &s.queues[k.kind], s.attempts[k]
+	wait, owed := s.owes(env, k)
+	leased := a != nil && a.gateway != "" && env.Elapsed < a.notBefore
+	if !leased && (!owed || wait > time.Minute) {
+		a = nil
+		delete(s.attempts, k) // the debt was paid
+	}
+	if !owed {
+		q.remove(k.volume)
+		return false
+	}
+	due := env.Elapsed + wait
+	if a != nil {
+		due = max(due, a.notBefore)
+	}
+	e := env.Ledger.entries[k.volume]
+	switch {
+	case due > env.Elapsed:
+		q.set(k.volume, due)
+	case k.kind == record.TaskCheck && e.State == record.Live && e.Adopted != env.Ledger.generation:
+		q.set(k.volume, -1) // before the adoption of deleted volumes, which may take hours
+	default:
+		if i, ok := q.at[k.volume]; !ok || q.items[i].due > due {
+			q.set(k.volume, due)
+		}
+	}
+	return due <= env.Elapsed
+}
+
+// Poll takes a gateway's reports and hands it tasks. Its cost follows what has changed or is due.
+func (s *Scheduler) Poll(env *Env, p record.Poll) (reply record.PollReply) {
+	s.follow(env)
+	if len(s.gateways) < metadata.MaxGateways || s.gateways[p.Gateway].seen.set {
+		s.gateways[p.Gateway] = poller{seen: instant{env.Elapsed, true}, keys: p.Keys}
+	}
+	for _, r := range p.Reports {
+		if !s.hear(env, r) {
+			reply.Fenced = append(reply.Fenced, record.Fenced{Volume: r.Volume, Session: r.Session})
+		}
+	}
+	for _, id := range p.Closing {
+		if env.Ledger.entries[id] != nil {
+			s.closing[id] = instant{env.Elapsed, true}
+		}
+	}
+	for _, o := range p.Ended {
+		s.ended(env, p.Gateway, o)
+	}
+	for _, t := range p.Running {
+		s.renew(env, p.Gateway, key{t.Kind, t.Volume})
+	}
+	if env.Ledger.settings.Address != "" {
+		// Tokens come last, because the other kinds may ask for one.
+		for _, kind := range []record.TaskKind{
+			record.TaskClaim, record.TaskPublish, record.TaskSurvey, record.TaskCheck, record.TaskRepair,
+			record.TaskUpload, record.TaskCompact, record.TaskDelete, record.TaskToken,
+		} {
+			reply.Tasks = append(reply.Tasks, s.assign(env, p, kind)...)
+		}
+	}
+	reply.Cluster = s.Cluster(env)
+	return reply
+}
+
+// hear keeps a report until the next tick. It reports whether the session may continue.
+func (s *Scheduler) hear(env *Env, r record.Report) bool {
+	e, err := env.Ledger.accepts(r)
+	if err != nil {
+		return false
+	}
+	before, waits := s.Pending(env, r.Volume)
+	if waits && before.Head.Pack.Compare(r.Head.Pack) > 0 || !addsTo(r, e) {
+		return true
+	}
+	if waits && r.Head.Point.Number == 0 {
+		r.Head.Point = before.Head.Point
+	}
+	s.reports[r.Volume], s.busy = r, instant{env.Elapsed, true}
+	return true
+}
+
+func validKey(l *Ledger, k key) bool {
+	if k.volume.IsZero() {
+		return k.kind >= record.TaskClaim && k.kind <= record.TaskSurvey
+	}
+	return k.kind >= record.TaskCheck && k.kind <= record.TaskDelete && l.entries[k.volume] != nil
+}
+
+// renew extends a lease, or takes over one that an earlier leader gave.
+func (s *Scheduler) renew(env *Env, gateway metadata.GatewayID, k key) {
+	if !validKey(env.Ledger, k) {
+		return
+	}
+	a := s.attempts[k]
+	if a == nil {
+		a = &attempt{}
+		s.attempts[k] = a
+	}
+	a.gateway, a.notBefore = gateway, env.Elapsed+record.TaskLease
+	if needsToken(k.kind) {
+		s.busy = instant{env.Elapsed, true}
+	}
+	s.requeue(env, k)
+}
+
+func (s *Scheduler) ended(env *Env, gateway metadata.GatewayID, o record.Outcome) {
+	k := key{o.Task.Kind, o.Task.Volume}
+	a := s.attempts[k]
+	if a == nil || a.gateway != gateway {
+		return
+	}
+	most := urgentRetryMost
+	if e := env.Ledger.entries[k.volume]; k.kind == record.TaskCompact || k.kind == record.TaskDelete || e != nil && e.State != record.Live {
+		most = retryMost
+	}
+	a.gateway, a.err, a.delay = "", o.Error, min(max(2*a.delay, retryFirst), most)
+	if o.Error == "" {
+		a.failing = instant{}
+		if k.volume.IsZero() {
+			a.delay = 0 // these are owed again and again, and have their own pace
+		}
+	} else if !a.failing.set {
+		a.failing = instant{env.Elapsed, true}
+	}
+	if a.notBefore = env.Elapsed + a.delay; o.Unable {
+		maps.DeleteFunc(a.unable, func(_ metadata.GatewayID, at instant) bool { return !at.within(env.Elapsed, unableFor) })
+		if a.unable == nil {
+			a.unable = make(map[metadata.GatewayID]instant)
+		}
+		a.unable[gateway], a.notBefore = instant{env.Elapsed, true}, env.Elapsed
+	}
+	s.requeue(env, k)
+}
+
+func needsToken(kind record.TaskKind) bool {
+	return kind == record.TaskPublish || kind == record.TaskUpload || kind == record.TaskCompact || kind == record.TaskDelete
+}
+
+// allowed reports whether the state of the store lets tasks of a kind run.
+func (s *Scheduler) allowed(l *Ledger, kind record.TaskKind) bool {
+	switch kind { //nolint:exhaustive // the others need the store to be owned
+	case record.TaskClaim, record.TaskToken:
+		return true
+	case record.TaskPublish:
+		return l.mayWriteTokens(s.publishes(l))
+	case record.TaskCompact, record.TaskDelete:
+		return l.ownership == record.Owned && l.adopted()
+	}
+	return l.ownership == record.Owned
+}
+
+// assign hands a gateway the due tasks of one kind.
+func (s *Scheduler) assign(env *Env, p record.Poll, kind record.TaskKind) (tasks []record.Task) {
+	l, q := env.Ledger, &s.queues[kind]
+	if !s.allowed(l, kind) {
+		return nil
+	}
+	if kind < record.TaskCheck {
+		s.requeue(env, key{kind: kind})
+	}
+	var passed []queued // due, but not for this gateway
+	for id, ok := q.first(env.Elapsed); ok && len(tasks) < p.Slots[kind]; id, ok = q.first(env.Elapsed) {
+		k := key{kind, id}
+		if !s.requeue(env, k) {
+			continue
+		}
+		if !s.able(env, k, p.Gateway, p.Keys) {
+			passed = append(passed, q.items[q.at[id]])
+			q.remove(id)
+			continue
+		}
+		if needsToken(kind) && !s.listedLately(env) {
+			s.busy = instant{env.Elapsed, true}
+			break
+		}
+		s.renew(env, p.Gateway, k)
+		t := record.Task{Kind: kind, Volume: id}
+		if e := l.entries[id]; e != nil {
+			t.Name = e.Name
+			t.Content = kind == record.TaskCheck && l.settings.Verify > 0 && e.Adopted == l.generation && verifyDue(env, e) <= 0
+		}
+		tasks = append(tasks, t)
+	}
+	for _, x := range passed {
+		q.set(x.id, x.due)
+	}
+	return tasks
+}
+
+// able reports whether a gateway can do a task, as far as the leader knows.
+func (s *Scheduler) able(env *Env, k key, gateway metadata.GatewayID, keys bool) bool {
+	if a := s.attempts[k]; a != nil && a.unable[gateway].within(env.Elapsed, unableFor) {
+		return false
+	}
+	switch e := env.Ledger.entries[k.volume]; k.kind { //nolint:exhaustive // any gateway can do the others
+	case record.TaskRepair:
+		return e.volume.Gateway == gateway
+	case record.TaskUpload:
+		return keys || e.volume.Keys == nil
+	}
+	return true
+}

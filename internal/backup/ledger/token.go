@@ -1,0 +1,171 @@
+package ledger
+
+import (
+	"slices"
+	"time"
+
+	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+)
+
+const (
+	// recentTokens is how many tokens are remembered. A store that was copied to a new address ends
+	// with an earlier token, and this covers a copy that took about three busy days.
+	recentTokens = 4096
+	// maxStores bounds the addresses whose last confirmed token is remembered.
+	maxStores = 16
+	// maxNumber bounds token numbers and revisions that come from a store, so that they never wrap.
+	maxNumber = 1 << 62
+	// claimMargin is added to the revision of the store's newest catalog. The other cluster may have
+	// published records after it.
+	claimMargin = 1 << 20
+)
+
+// tokens is the state of K30.
+type tokens struct {
+	ownership record.Ownership
+	recent    []record.Token // by number
+	stores    []store        // the most recently confirmed last
+	last      record.TokenNumber
+	claimed   record.TokenNumber // tokens up to this number were there at the last claim
+	confirmed record.Token       // in this generation
+	// confirmedAt is when a token was last confirmed without a conflict.
+	confirmedAt time.Time
+}
+
+// store is an address with its last confirmed token.
+type store struct {
+	address   string
+	confirmed record.Token
+}
+
+func (t *tokens) knows(x record.Token) bool {
+	i, found := slices.BinarySearchFunc(t.recent, x.Number, func(r record.Token, n record.TokenNumber) int {
+		return int(int64(r.Number) - int64(n))
+	})
+	return found && t.recent[i] == x || slices.ContainsFunc(t.stores, func(s store) bool { return s.confirmed == x })
+}
+
+// LastToken returns the last token that was drawn, or zero.
+func (l *Ledger) LastToken() record.Token {
+	if len(l.recent) == 0 {
+		return record.Token{}
+	}
+	return l.recent[len(l.recent)-1]
+}
+
+func highestToken(seen []record.Token) (n record.TokenNumber, err error) {
+	for _, t := range seen {
+		n = max(n, t.Number)
+	}
+	if n > maxNumber {
+		return 0, block.Errorf(block.Invalid, "the store has a token with the number %d, which no cluster has drawn; delete that object", n)
+	}
+	return n, nil
+}
+
+// judge enters a conflict if a listing has another cluster's token (K30).
+func (l *Ledger) judge(seen []record.Token, newest record.TokenNumber) {
+	oldest := record.TokenNumber(0) // below it, the cluster has forgotten its own tokens
+	if len(l.recent) >= recentTokens {
+		oldest = l.recent[0].Number
+	}
+	floor := oldest
+	if i := slices.IndexFunc(l.stores, func(s store) bool { return s.address == l.settings.Address }); i >= 0 {
+		floor = l.stores[i].confirmed.Number
+	}
+	foreign := slices.ContainsFunc(seen, func(t record.Token) bool {
+		return t.Number > l.claimed && !l.knows(t) && (t.Number >= floor || t.Number == newest && t.Number >= oldest)
+	})
+	if foreign && l.ownership == record.Owned && !mutant.On(mutant.ForeignTokenIgnored) {
+		l.ownership = record.Conflict
+	}
+}
+
+// mayWriteTokens reports whether the cluster writes tokens and catalogs. publishes means that it has
+// been confirmed since it started, and so is probably not the copy.
+func (l *Ledger) mayWriteTokens(publishes bool) bool {
+	return l.ownership == record.Owned || l.ownership == record.Conflict && publishes
+}
+
+func (l *Ledger) draw(d *pb.Draw) error {
+	seen := record.Map(d.GetSeen(), record.TokenFromPB)
+	newest, err := highestToken(seen)
+	if err != nil {
+		return err
+	}
+	l.judge(seen, newest)
+	last := l.LastToken()
+	// A token is reused until it is confirmed, so that an outage of the store adds one per term.
+	reusable := last != (record.Token{}) && last == record.TokenFromPB(d.GetReuse()) && last.Number == l.last && last.Number >= newest &&
+		!slices.ContainsFunc(l.stores, func(s store) bool { return s.confirmed == last })
+	if reusable || !l.mayWriteTokens(d.GetPublishes()) {
+		return nil
+	}
+	l.last = max(l.last, newest) + 1
+	l.recent = append(l.recent, record.TokenFromPB(&pb.Token{Number: uint64(l.last), Random: d.GetRandom()}))
+	if len(l.recent) > recentTokens {
+		l.recent = l.recent[1:]
+	}
+	return nil
+}
+
+func (l *Ledger) confirm(t record.Token, seen []record.Token) error {
+	newest, err := highestToken(seen)
+	written := t != (record.Token{})
+	switch {
+	case err != nil:
+		return err
+	case written && !l.knows(t):
+		return block.Errorf(block.Stale, "token %d was not drawn by this cluster", t.Number)
+	case written && !slices.Contains(seen, t):
+		return block.Errorf(block.Behind, "the store does not list token %d, which was just written", t.Number)
+	}
+	l.judge(seen, newest)
+	if !written || t.Number < l.confirmed.Number {
+		return nil
+	}
+	l.confirmed = t
+	l.stores = slices.DeleteFunc(l.stores, func(s store) bool { return s.address == l.settings.Address })
+	l.stores = append(l.stores[max(0, len(l.stores)+1-maxStores):], store{l.settings.Address, t})
+	if l.ownership == record.Owned {
+		l.confirmedAt = l.now
+	}
+	return nil
+}
+
+func (l *Ledger) claim(seen []record.Token, revision record.Revision) error {
+	newest, err := highestToken(seen)
+	switch {
+	case err != nil:
+		return err
+	case revision > maxNumber:
+		return block.Errorf(block.Invalid, "the store has a catalog with the revision %d, which no cluster has reached; delete that object", revision)
+	}
+	l.ownership = record.Owned
+	l.last = max(l.last, newest)
+	l.claimed = l.last
+	l.revision = max(l.revision, revision) + claimMargin
+	for _, e := range l.entries {
+		e.Foreign, e.Claimed = record.Pack{}, true
+		l.cancelAutomatic(e) // the other cluster may have pinned it
+	}
+	l.nextGeneration()
+	return nil
+}
+
+// owned refuses new sessions, compaction and deletions unless the store is this cluster's.
+func (l *Ledger) owned() error {
+	switch l.ownership {
+	case record.Owned:
+		return nil
+	case record.Conflict:
+		return block.Errorf(block.Held, "another cluster is using the backup store; stop it, then run: sextant backup claim")
+	case record.Claiming:
+		return block.Errorf(block.Behind, "the backup store has yet to be claimed; a gateway does that, or run: sextant backup claim")
+	case record.Recovered:
+	}
+	return block.Errorf(block.Held, "the backup has been stopped since the metadata was recovered; to resume it, run: sextant cluster set backup=STORE")
+}

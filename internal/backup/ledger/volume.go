@@ -1,0 +1,202 @@
+package ledger
+
+import (
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// describe returns the fields of v that the ledger uses or publishes. Update is called whenever one
+// of them changes, so a ledger that was restored from a snapshot has the same values.
+func describe(v metadata.Volume) *metadata.Volume {
+	d := &metadata.Volume{
+		ID: v.ID, Name: v.Name, Geometry: v.Geometry, Quorum: v.Quorum, Created: v.Created, Deleting: v.Deleting, Unsaved: v.Unsaved,
+		MaxSize: v.MaxSize, Limits: v.Limits, Owner: v.Owner, Origin: v.Origin, Keys: v.Keys,
+		Epoch: v.Epoch, Gateway: v.Gateway, Keeper: v.Keeper, State: metadata.Closed, PGs: min(v.PGs, 1),
+	}
+	if v.State != metadata.Closed {
+		d.State = metadata.Open
+	}
+	if a := v.Access; a != nil {
+		d.Access = &metadata.Access{Number: a.Number, All: a.All, Clients: a.Clients}
+	}
+	return d
+}
+
+// differs reports whether the store must learn of the change from a to b (K34).
+func differs(a, b *metadata.Volume) bool {
+	sameOrigin := a.Origin == b.Origin || a.Origin != nil && b.Origin != nil && *a.Origin == *b.Origin
+	sameKeys := a.Keys == b.Keys || a.Keys != nil && b.Keys != nil && a.Keys.Equal(b.Keys)
+	renamed := a.Name != b.Name && !mutant.On(mutant.RenameUnpublished)
+	return renamed || !sameOrigin || !sameKeys || a.Geometry != b.Geometry || a.Unsaved != b.Unsaved || a.MaxSize != b.MaxSize ||
+		a.Limits != b.Limits || a.Owner != b.Owner || a.PGs != b.PGs || a.Access.Last() != b.Access.Last()
+}
+
+func stateOf(v *metadata.Volume) record.State {
+	switch {
+	case v.Gone():
+		return record.Purged
+	case v.Deleting:
+		return record.Trashed
+	}
+	return record.Live
+}
+
+// writable reports whether the last opening may still write.
+func writable(v *metadata.Volume) bool { return v.State != metadata.Closed && !v.Keeper && !v.Deleting }
+
+// Inherited is what the cluster recorded about a volume's backup before there was a ledger.
+type Inherited struct {
+	Pins      []metadata.Snapshot
+	Forgotten time.Time
+}
+
+// Inherit takes over a volume that existed before the ledger, or that was recovered from its
+// segments. Its history is not known, so it owes a check.
+func (l *Ledger) Inherit(v metadata.Volume, old Inherited) {
+	l.Update(v)
+	e := l.entries[v.ID]
+	if e == nil {
+		return
+	}
+	e.Adopted, e.Opened, e.Legacy, e.Epoch = 0, v.Epoch, max(e.Legacy, v.Epoch), max(e.Epoch, v.Epoch)
+	e.Final, e.Unproven = v.PGs == 0 && !writable(&v), v.PGs > 0 || writable(&v)
+	e.FloorTime, e.OriginElsewhere = later(e.FloorTime, old.Forgotten), l.originElsewhere(e)
+	for _, s := range old.Pins {
+		p := record.Point{Number: s.Moment, Time: s.Time}
+		e.Highest = max(e.Highest, p.Number)
+		if s.For.IsZero() {
+			e.Snapshots = append(slices.Clip(e.Snapshots), record.Snapshot{Name: s.Name, Point: p})
+			continue
+		}
+		clone := l.discover(s.For)
+		l.addOrigin(clone, record.Origin{Cluster: l.cluster, Volume: v.ID, Point: p})
+	}
+	l.touch(e)
+}
+
+// discover returns a volume's record. An unknown volume gets that of a purged one, which owes a check.
+func (l *Ledger) discover(id block.VolumeID) *entry {
+	e := l.entries[id]
+	if e == nil {
+		e = &entry{Record: record.Record{Volume: id, State: record.Purged, Legacy: anyEpoch}}
+		l.entries[id] = e
+		l.touch(e)
+	}
+	return e
+}
+
+// Update takes over a volume after a command has created, changed or deleted it.
+func (l *Ledger) Update(v metadata.Volume) {
+	e, state, now := l.entries[v.ID], stateOf(&v), describe(v)
+	switch {
+	case e == nil:
+		e = &entry{Record: record.Record{Volume: v.ID, Final: true, Adopted: l.generation}}
+		l.entries[v.ID] = e
+	case e.State == record.Purged && state == record.Purged:
+		return
+	}
+	before := e.volume
+	changed := before == nil || state != e.State || differs(before, now)
+	if before != nil {
+		l.follow(e, before, now)
+	}
+	if state != e.State {
+		e.DeletedAt = later(l.now, l.date) // a clock that is behind must not make it expire early
+		if state == record.Live {
+			e.DeletedAt, e.TrashedAt = time.Time{}, time.Time{}
+		} else if e.State == record.Live {
+			e.TrashedAt = l.now
+		}
+	}
+	e.Name, e.State, e.volume = v.Name, state, now
+	if o := v.Origin; o != nil && !o.Loose {
+		l.addOrigin(e, originOf(o))
+	}
+	if changed {
+		l.change(e)
+	}
+	l.touch(e)
+	if state == record.Purged {
+		l.purge(e)
+	}
+}
+
+// follow records what a change to the volume means for its backup.
+func (l *Ledger) follow(e *entry, before, now *metadata.Volume) {
+	if before.Name != now.Name {
+		kept := e.PastNames[max(0, len(e.PastNames)+1-record.MaxPastNames):]
+		e.PastNames = append(slices.Clip(kept), record.PastName{Name: before.Name, Until: l.now})
+	}
+	if writable(before) && !writable(now) {
+		e.ClosedAt = l.now
+	}
+	if before.Origin != nil && now.Origin == nil { // neither the volume nor its backup needs it any more
+		e.OriginElsewhere = false
+		l.releaseOrigins(e, func(record.Origin) bool { return true })
+	}
+}
+
+// purge follows the permanent deletion of a volume. Its last state ends now (K36).
+func (l *Ledger) purge(e *entry) {
+	e.OriginElsewhere = false
+	l.compactBy(e, l.today().Add(l.day()))
+	if l.settings.Address == "" && !l.pinned(e) {
+		l.drop(e) // if a store has its backup, the survey of that store will find it
+		return
+	}
+	if e.volume.Unsaved && e.Published == 0 && e.Head == (record.Head{}) {
+		e.Published = e.Revision // the store never heard of it
+		e.settle()
+	}
+	l.touch(e)
+}
+
+// NextEpoch returns the epoch for the next opening of a volume that is at the given one. It lies
+// above those of all sessions and compactors, as older gateways require (K9).
+func (l *Ledger) NextEpoch(id block.VolumeID, epoch block.VolumeEpoch) block.VolumeEpoch {
+	if e := l.entries[id]; e != nil {
+		epoch = max(epoch, e.Epoch)
+	}
+	return epoch + 1
+}
+
+// Opened records an opening that can write (K33). legacy means that the gateway has no sessions.
+func (l *Ledger) Opened(id block.VolumeID, epoch block.VolumeEpoch, legacy bool) {
+	e := l.entries[id]
+	if e == nil {
+		return
+	}
+	e.Opened, e.Unproven, e.Final = epoch, legacy && (e.Final || e.Unproven), false
+	if legacy {
+		e.Legacy = max(e.Legacy, epoch)
+		if !mutant.On(mutant.LegacyOpenUnfenced) {
+			e.Epoch = epoch
+			e.fence()
+		}
+	}
+	l.touch(e)
+}
+
+func originOf(o *metadata.Origin) record.Origin {
+	return record.Origin{Cluster: o.Cluster, Volume: o.Volume, Point: record.Point{Number: o.Moment, Time: o.Time, LSN: o.LSN}}
+}
+
+func (l *Ledger) originElsewhere(e *entry) bool {
+	if e.State == record.Purged {
+		return false
+	}
+	o := e.volume.Origin
+	return o != nil && !o.Loose && o.Store != l.settings.Address
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

@@ -1,0 +1,177 @@
+package state
+
+import (
+	"maps"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/ledger"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+	"github.com/sextantdisk/sextant/metadata/setting"
+)
+
+// This file connects the state with the backup records, whose rules are in package ledger.
+
+// Ledger returns the backup records, or nil below level 7. It is for the metadata service only, and
+// is not a supported API. The caller must not change them.
+func (cl *cluster) Ledger() *ledger.Ledger { return cl.ledger }
+
+func (s *State) ledgerSettings() ledger.Settings {
+	return ledger.Settings{
+		Address: s.texts[setting.Backup.Name], Every: s.values.Time(setting.BackupEvery), Verify: s.values.Time(setting.BackupVerify),
+		Keep: record.Retention{All: s.values.Time(setting.KeepSeconds), Days: s.values.Time(setting.KeepDays), Weeks: s.values.Time(setting.KeepWeeks)},
+	}
+}
+
+// prepareLedger creates the ledger when the cluster has reached its level, and gives it the time.
+func (s *State) prepareLedger(c *pb.Command) {
+	now := record.TimeFromPB(c.GetClockNs())
+	if s.ledger != nil {
+		s.ledger.SetClock(now)
+	} else if s.level >= record.Level {
+		s.ledger = ledger.New(s.cluster.id, s.ledgerSettings(), now)
+		s.handOverVolumes()
+	}
+}
+
+// handOverVolumes moves what the volumes know about their backups into the ledger.
+func (s *State) handOverVolumes() {
+	all := s.volumes.sorted()
+	for _, v := range all {
+		if !v.deleting {
+			s.ledger.Update(v.view()) // first, so that no clone is taken for a deleted volume
+		}
+	}
+	for _, v := range all {
+		if !v.deleting {
+			s.ledger.Inherit(v.view(), ledger.Inherited{Pins: v.snapshots, Forgotten: record.TimeFromPB(v.forgotten)})
+		}
+		v.snapshots, v.forgotten = nil, 0
+	}
+}
+
+// recoverLedger follows BeginAnew.
+func (s *State) recoverLedger() {
+	if s.prepareLedger(nil); s.ledger != nil {
+		s.handOverVolumes()
+		s.ledger.Recover()
+	}
+}
+
+// updateLedger passes on the volumes that a command may have changed. news are among them.
+func (s *State) updateLedger(c *pb.Command, news []block.VolumeID) {
+	if s.ledger == nil {
+		return
+	}
+	var raw []byte
+	switch b := c.GetBody().(type) {
+	case *pb.Command_CreateVolume:
+		raw = b.CreateVolume.GetId()
+	case *pb.Command_SetVolume:
+		raw = b.SetVolume.GetId()
+	case *pb.Command_DeleteVolume:
+		raw = b.DeleteVolume.GetId()
+	case *pb.Command_EndOrigin:
+		raw = b.EndOrigin.GetVolume()
+	case *pb.Command_OpenVolume:
+		raw = b.OpenVolume.GetId()
+	case *pb.Command_CloseVolume:
+		raw = b.CloseVolume.GetId()
+	case *pb.Command_PlacePg:
+		raw = b.PlacePg.GetVolume()
+	}
+	for _, id := range append([]block.VolumeID{record.VolumeFromPB(raw)}, news...) {
+		if v := s.volumes.byID[id]; v != nil && !v.deleting {
+			s.volumes.record(v)
+		}
+	}
+}
+
+// record brings a volume's backup record up to date.
+func (vs *volumes) record(v *Volume) {
+	if l := vs.cluster.ledger; l != nil {
+		l.Update(v.view())
+	}
+}
+
+func (s *State) configureLedger(c *pb.SetSettings) {
+	if s.ledger == nil {
+		return
+	}
+	var explicit, restart bool
+	for _, v := range c.GetSettings() {
+		explicit = explicit || v.GetName() == setting.Backup.Name
+		restart = restart || v.GetName() == setting.BackupBegun.Name && v.GetStandard()
+	}
+	s.ledger.Configure(s.ledgerSettings(), explicit, restart)
+}
+
+// applyBackup applies an operation on the backup records, and its effect on the rest of the state.
+func (s *State) applyBackup(op []byte) Result {
+	if s.ledger == nil {
+		return refused(block.Errorf(block.Invalid, "backup records need level %d, the cluster is at level %d", record.Level, s.level))
+	}
+	effect, err := s.ledger.Apply(op)
+	if err != nil {
+		return refused(err)
+	}
+	s.keepAtLeast(effect.Keep)
+	v := s.volumes.byID[effect.Volume]
+	if v == nil || v.deleting {
+		return Result{}
+	}
+	before := v.version
+	if v.origin != nil && effect.EndOrigin {
+		v.origin, v.keys = nil, v.keys.Whole()
+		v.version++
+	}
+	if v.origin != nil && effect.OriginStore != "" && effect.OriginStore != v.origin.Store {
+		o := *v.origin
+		o.Store = effect.OriginStore
+		v.origin = &o
+		v.version++
+	}
+	if v.keys != nil && effect.Oldest > 0 {
+		v.dropKeysBefore(effect.Oldest)
+	}
+	if v.version == before {
+		return Result{}
+	}
+	return Result{News: []block.VolumeID{v.id}}
+}
+
+// keepAtLeast takes over the retention of a claimed store where that is longer (K30).
+func (s *State) keepAtLeast(keep record.Retention) {
+	if keep == (record.Retention{}) {
+		return
+	}
+	values := make(setting.Values)
+	maps.Copy(values, s.values)
+	for x, d := range map[*setting.Setting]time.Duration{setting.KeepSeconds: keep.All, setting.KeepDays: keep.Days, setting.KeepWeeks: keep.Weeks} {
+		if d > s.values.Time(x) {
+			values[x.Name] = min(setting.Value(d/time.Second), x.Most)
+		}
+	}
+	if len(values)+len(s.texts) <= settingsMax {
+		s.values = values
+		s.ledger.Configure(s.ledgerSettings(), false, false)
+	}
+}
+
+// backup loads one of the backup records, which follow all volumes.
+func (l *loader) backup(encoded []byte) error {
+	if l.ledger == nil {
+		l.ledger = &ledger.Loader{Cluster: l.s.cluster.id, Settings: l.s.ledgerSettings(), Volume: func(id block.VolumeID) (metadata.Volume, bool) {
+			v := l.s.volumes.byID[id]
+			if v == nil || v.deleting {
+				return metadata.Volume{}, false
+			}
+			return v.view(), true
+		}}
+	}
+	err := l.ledger.Load(encoded)
+	l.s.ledger = l.ledger.Ledger
+	return err
+}
