@@ -12,7 +12,7 @@ import (
 )
 
 // pureStandard are the packages of the standard library that a pure package
-// may import. time is among them for its Duration only.
+// may import. time is among them for its plain values only.
 var pureStandard = []string{
 	"bufio", "bytes", "cmp", "container/heap", "container/list", "crypto/aes", "crypto/cipher", "encoding", "encoding/binary", "encoding/hex", "errors",
 	"fmt", "hash", "hash/crc32", "io", "iter", "maps", "math", "math/bits", "regexp", "slices", "sort", "strconv", "strings",
@@ -21,7 +21,7 @@ var pureStandard = []string{
 
 // pureTime are the names of package time that read no clock.
 var pureTime = []string{
-	"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "Unix", "ParseDuration",
+	"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "Unix", "ParseDuration", "Time",
 }
 
 // clockReaders are the names of package time that do.
@@ -61,7 +61,7 @@ func checkPurity(places map[string]place, files []*source) []string {
 				say(n.Pos(), "a send", "give outputs as results")
 			case *ast.SelectorExpr:
 				if isPackage(n.X, "time") && !slices.Contains(pureTime, n.Sel.Name) {
-					say(n.Pos(), "time."+n.Sel.Name, "take the time as an argument; only time.Duration is a plain value")
+					say(n.Pos(), "time."+n.Sel.Name, "take the time as an argument; time.Duration and time.Time are plain values")
 				}
 			}
 			return true
