@@ -72,6 +72,9 @@ func New(cfg Config) *Curator {
 // Result describes the backup after the last successful Step. It is for use within this module.
 func (c *Curator) Result() expiry.Result { return c.result }
 
+// Examine makes the next steps look for expired data, however recently that was done.
+func (c *Curator) Examine() { c.examined = time.Time{} }
+
 // step is the state of one Step.
 type step struct {
 	*Curator

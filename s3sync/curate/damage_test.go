@@ -172,3 +172,15 @@ func TestK12DeletionAndCompactionAreIndependent(t *testing.T) {
 	w.compact()
 	w.keepsPromise()
 }
+
+func TestK31CompactionChecksTheChain(t *testing.T) {
+	w := newWorld(t, keep.DefaultPolicy)
+	w.next = eagerly
+	w.put(writes(0, 0, 1))
+	w.digest = 7 // the first pack has been replaced since
+	w.put(writes(0, 1, 1))
+	w.put(writes(0, 2, 1))
+	if err := w.run(w.curator()); !errors.Is(err, block.Corrupt) || len(w.reported) != 1 || w.manifest() != nil {
+		t.Errorf("%v; reported %+v", err, w.reported)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/keep"
@@ -130,6 +131,9 @@ func (s *step) openRuns(ctx context.Context, r expiry.Rewrite) (*merge, error) {
 		m.last = max(m.last, run.Last)
 	}
 	if r.Log {
+		if err := s.checkLinks(inputs[len(inputs)-1:]); err != nil {
+			return nil, err
+		}
 		first, err := s.firstInLog(ctx, s.log)
 		m.next = first.Time
 		return m, err
@@ -168,6 +172,9 @@ func (s *step) compactLog(ctx context.Context, n int) error {
 		inputs[i] = s.logInput(l)
 	}
 	m, err := s.openMerge(ctx, inputs, len(s.m.Runs) == 0)
+	if err == nil && s.terms.Recorded {
+		err = s.checkLinks(inputs)
+	}
 	if err != nil {
 		return s.reportError(ctx, err)
 	}
@@ -189,6 +196,19 @@ func (s *step) compactLog(ctx context.Context, n int) error {
 	s.m.Runs, s.changed = append(s.m.Runs, run), true
 	s.m.GroupSize, s.m.VolumeName, s.m.Log, s.m.LogDigest = m.newest.GroupSize, m.newest.VolumeName, m.newest.Name, m.newest.Digest
 	s.m.Positions = slices.SortedFunc(maps.Values(positions), func(a, b pack.Position) int { return cmp.Compare(a.Group, b.Group) })
+	return nil
+}
+
+// checkLinks checks that the oldest log packs are chained by their digests (K31). A run has none, so
+// compacting a pack that was replaced would hide that.
+func (s *step) checkLinks(log []*input) error {
+	previous := s.m.LogDigest
+	for _, in := range log {
+		if !chain.Linked(previous, in.pack.FollowsDigest) {
+			return blame(in.object, block.Errorf(block.Corrupt, "pack %v follows a different pack than the one stored under that name", in.Name))
+		}
+		previous = in.pack.Digest
+	}
 	return nil
 }
 

@@ -55,6 +55,7 @@ type world struct {
 	reported []view.Fault
 
 	last    pack.Name
+	digest  pack.Digest // that the next pack names for last
 	writes  uint64
 	current state
 	points  []pack.Moment
@@ -133,7 +134,7 @@ func trims(g block.PGIndex, first, n block.Index) []change {
 func (w *world) put(points ...[]change) {
 	info := pack.Info{Cluster: w.at.Cluster, Volume: w.at.ID, GroupSize: block.MiB, Name: w.last}
 	if info.Name.Number++; w.last.Number > 0 {
-		info.Follows = w.last
+		info.Follows, info.FollowsDigest = w.last, w.digest
 	}
 	parts := map[block.PGIndex][]pack.Version{}
 	for _, changes := range points {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/compact"
+	"github.com/sextantdisk/sextant/internal/backup/expiry"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/curate"
@@ -13,67 +15,130 @@ import (
 )
 
 const (
-	// lookEvery is how often it is looked whether enough was stored to be merged; that asks the
-	// store nothing. curateEvery is how often it is asked in any case.
-	lookEvery   = time.Minute
-	curateEvery = 12 * time.Hour
-	// StaysFor is how long an object stays that nothing names any more (K12).
+	// lookEvery is how often a session decides whether to compact. That takes no request.
+	lookEvery = time.Minute
+	// StaysFor is how long an object stays after it is replaced (K12).
 	StaysFor = 24 * time.Hour
-	// spareEvery is both for a store that takes only what its disk has to spare.
-	spareEvery = 10 * time.Minute
+	// spareStays is StaysFor in a store that takes only spare disk space.
+	spareStays = 10 * time.Minute
 )
 
-// curate keeps the volume's backup small, as long as this gateway has it. One volume of a gateway
-// is looked after at a time.
+func (p *Plan) stays() time.Duration {
+	if p.Spare {
+		return spareStays
+	}
+	return StaysFor
+}
+
+// compactions decides when a session compacts.
+type compactions struct {
+	// examined is when the backup was last examined for expired data, on the Elapsed clock. It is
+	// valid if policy, the retention at that time, is set.
+	examined time.Duration
+	policy   keep.Policy
+	// seen is the session's status at the last attempt, and left what that attempt left in the log.
+	seen Status
+	left expiry.Result
+	// After a failure, the next attempt waits until retry. The pause doubles.
+	retry, pause time.Duration
+}
+
+func interval(p *Plan) time.Duration {
+	return (&expiry.Terms{Policy: p.Keep, Day: p.stays()}).Interval()
+}
+
+// due reports whether to compact, and whether that is to include an examination for expired data.
+func (c *compactions) due(now time.Duration, st Status, p *Plan) (due, examine bool) {
+	if now < c.retry {
+		return false, false
+	}
+	examine = c.policy != p.Keep || now-c.examined >= interval(p)
+	full := st.Packs > c.seen.Packs && keep.Enough(c.left.Packs+st.Packs-c.seen.Packs, c.left.Bytes+st.Stored-c.seen.Stored, p.Waits)
+	return examine || full, examine
+}
+
+// note records an attempt.
+func (c *compactions) note(now time.Duration, st Status, p *Plan, r expiry.Result, examine bool, err error) {
+	if err != nil || examine && !r.Examined {
+		c.pause = min(max(2*c.pause, lookEvery), interval(p))
+		c.retry = now + c.pause
+		return
+	}
+	c.seen, c.left, c.pause = st, r, 0
+	if r.Examined {
+		c.examined, c.policy = now, p.Keep
+	}
+}
+
+// curate compacts the volume's backup until the session ends. The sessions of a gateway take turns.
 func (s *session) curate() {
-	c, every := s.curator()
-	var seen Status // when it was last looked through
-	var last time.Time
+	c, authority := s.curator()
+	var schedule compactions
+	var reported expiry.Result
 	for {
 		select {
 		case <-s.ctx.Done():
 			return
 		case <-s.a.cfg.Clock.After(lookEvery):
 		}
-		now, st := s.a.cfg.Clock.Now(), s.status()
-		if st.Packs == 0 || now.Sub(last) < every && !keep.Enough(st.Packs-seen.Packs, st.Stored-seen.Stored, s.a.plan.Load().Waits) {
+		st, plan := s.status(), s.a.plan.Load()
+		due, examine := schedule.due(s.a.cfg.Clock.Elapsed(), st, plan)
+		// Without a record, only a pack of its own shows that the history is this session's.
+		if !due || authority == nil && st.Packs == 0 {
 			continue
 		}
-		seen, last = st, now
 		select {
 		case <-s.ctx.Done():
 			return
 		case s.a.curating <- struct{}{}:
 		}
-		err := s.steps(c)
+		if st = s.status(); examine {
+			c.Examine()
+		}
+		err := compact.Run(s.ctx, c)
 		<-s.a.curating
-		if err != nil && s.ctx.Err() == nil && !errors.Is(err, block.Unavailable) {
-			s.log.Error("the volume's backup cannot be merged; it grows, and takes longer to read", "err", err)
+		r := c.Result()
+		if err == nil && authority != nil && r.Examined && (r.Oldest.LSN != reported.Oldest.LSN || r.OriginFree != reported.OriginFree) {
+			if err = authority.Finish(s.ctx, r); err == nil {
+				reported = r
+			}
+		}
+		schedule.note(s.a.cfg.Clock.Elapsed(), st, plan, r, examine, err)
+		if err != nil && s.ctx.Err() == nil && !errors.Is(err, block.Unavailable) && !errors.Is(err, block.Behind) {
+			s.log.Error("the volume's backup cannot be compacted, so it grows and nothing expires; retrying", "in", schedule.pause, "err", err)
 		}
 	}
 }
 
-// curator makes one, and tells how often it has something to do in any case.
-func (s *session) curator() (c *curate.Curator, every time.Duration) {
-	every, stays := curateEvery, StaysFor
-	if s.a.plan.Load().Spare {
-		every, stays = spareEvery, spareEvery
-	}
-	of := tended{s.tap}
-	return curate.New(curate.Config{
-		Volume: s.place(), Epoch: s.self.Epoch, Writer: pack.Writer(s.a.cfg.Uplink.Rand()), Clock: s.a.cfg.Clock, Confirm: s.tap.Confirm,
-		Policy: func() keep.Policy { return s.a.plan.Load().Keep }, Stays: stays, Every: every, Named: of.named, Looked: of.looked,
+// curator returns a new curator for the session's epoch. The authority is nil if the cluster keeps no
+// records.
+func (s *session) curator() (*curate.Curator, *compact.Authority) {
+	o, of, at := &s.a.cfg.Uplink, unrecorded{s.tap}, s.place()
+	policy := func() keep.Policy { return s.a.plan.Load().Keep }
+	cfg := curate.Config{
+		Volume: at, Epoch: s.self.Epoch, Writer: pack.Writer(o.Rand()), Every: StaysFor, Bulk: o.Bulk, Damaged: compact.LogDamage(s.log),
 		Next: func(runs []pack.Merged, log []block.ByteCount) keep.Plan {
 			return keep.Next(runs, log, s.a.plan.Load().Waits)
 		},
-	}), every
+		Clock: s.a.cfg.Clock, Policy: policy, Stays: s.a.plan.Load().stays(), Confirm: s.tap.Confirm, Named: of.named, Looked: of.looked,
+	}
+	generation := s.generation()
+	if generation == 0 {
+		return curate.New(cfg), nil
+	}
+	authority := &compact.Authority{
+		Records: o.Records, Gate: o.Cluster.Confirm, SpareKeep: policy, Report: o.Damaged, Store: s.store,
+		Generation: generation, Volume: at.ID, Epoch: s.self.Epoch,
+	}
+	cfg.Authority = authority
+	return curate.New(cfg), authority
 }
 
-// tended is a volume whose backup is looked after.
-type tended struct{ tap uplink.Volume }
+// unrecorded serves a curator in a cluster that keeps no backup records.
+type unrecorded struct{ tap uplink.Volume }
 
-// named are the moments that have to stay, whatever the plan says.
-func (t tended) named(ctx context.Context, before time.Time) ([]pack.MomentNumber, error) {
+// named returns the pinned restore points.
+func (t unrecorded) named(ctx context.Context, before time.Time) ([]pack.MomentNumber, error) {
 	all, err := t.tap.Forget(ctx, before)
 	numbers := make([]pack.MomentNumber, 0, len(all))
 	for _, n := range all {
@@ -82,8 +147,8 @@ func (t tended) named(ctx context.Context, before time.Time) ([]pack.MomentNumbe
 	return numbers, err
 }
 
-// looked lets go of what no moment needs any more: data keys, and what the volume was made from.
-func (t tended) looked(ctx context.Context, oldest pack.Moment, whole bool) error {
+// looked releases the data keys and the origin that no restore point needs any more.
+func (t unrecorded) looked(ctx context.Context, oldest pack.Moment, whole bool) error {
 	if k := t.tap.Keys(); k != nil && len(k.Numbers) > 1 {
 		if err := t.tap.Oldest(ctx, oldest.LSN.Epoch()); err != nil {
 			return err
@@ -93,16 +158,4 @@ func (t tended) looked(ctx context.Context, oldest pack.Moment, whole bool) erro
 		return nil
 	}
 	return t.tap.ForgetOrigin(ctx)
-}
-
-func (s *session) steps(c *curate.Curator) error {
-	ctx, cancel := context.WithCancel(s.ctx)
-	defer cancel()
-	for more := true; more; {
-		var err error
-		if more, err = c.Step(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
 }

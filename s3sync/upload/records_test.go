@@ -33,7 +33,7 @@ func (c *fakeCluster) get() record.Record { return c.edit(func(*record.Record) {
 func (c *fakeCluster) cluster() record.Cluster {
 	g := c.Generation()
 	now, _ := c.Now()
-	return record.Cluster{Active: g != 0, Generation: g, Now: now, Date: now, Keep: record.Retention{All: 24 * time.Hour}}
+	return record.Cluster{Active: g != 0, Adopted: true, Generation: g, Now: now, Date: now, Keep: record.Retention{All: 24 * time.Hour}}
 }
 
 func (c *fakeCluster) Generation() record.Generation { return c.get().Generation }

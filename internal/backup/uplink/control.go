@@ -7,6 +7,8 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume"
 )
 
@@ -18,6 +20,8 @@ type Options struct {
 	Cluster Cluster
 	// Bulk is the gateway's budget for bulk reads (K42). If it is nil, each compaction has its own.
 	Bulk *bulk.Reader
+	// Damaged records the damage that a compaction finds (K39). It may be nil.
+	Damaged func(context.Context, objstore.Store, []view.Fault) error
 	// Rand draws writer names and jitter. It must be safe for concurrent use. The default is
 	// math/rand/v2.Uint64.
 	Rand func() uint64
