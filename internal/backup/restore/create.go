@@ -80,6 +80,9 @@ func (cr *creation) mayBeLazy(ctx context.Context, clusterLost bool) (bool, erro
 	case errors.Is(err, block.Behind):
 		cr.notify(first+"%v", cr.name, err)
 		return false, nil
+	case r != nil && r.Deletion == record.Automatic && r.cluster.Date.Before(r.DeleteAt):
+		cr.notify(first+"the backup of volume %s has expired, and will be deleted", cr.name, cr.from.Name)
+		return false, nil
 	case r != nil && r.Deletion != record.NotDeleting:
 		return false, block.Errorf(block.NotFound, "the backup of volume %s is being deleted", cr.from.Name)
 	case r != nil && r.Foreign != (record.Pack{}):

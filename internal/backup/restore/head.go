@@ -137,7 +137,7 @@ func (c *Client) checkOwn(ctx context.Context, p Point, atEnd bool) (Point, erro
 // which is nil if the backup has none. Error kind: Behind: the head cannot be advanced that far.
 func (c *Client) commit(ctx context.Context, p Point) (*tracked, error) {
 	r, err := c.recordOf(ctx, p.At)
-	if err != nil || r == nil || r.covers(p.Moment) {
+	if err != nil || r == nil || r.covers(p.Moment) || r.Deletion != record.NotDeleting { // a deletion blocks pins anyway
 		return r, err
 	}
 	if mutant.On(mutant.PinBeyondHead) {

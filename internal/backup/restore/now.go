@@ -16,6 +16,10 @@ import (
 // opened, or to learn of a new store.
 const beginWithin = 12 * time.Second
 
+// openTries bounds how often a command finds a volume detached, and then held by a gateway that has
+// just opened it or renewed a lapsed lease.
+const openTries = 3
+
 // catchUp has the latest writes stored, if the cluster has the volume. If that fails, it warns and
 // returns the history as it is. last is the history's newest point.
 func (c *Client) catchUp(ctx context.Context, b Backup, last pack.Moment) (Backup, error) {
@@ -113,13 +117,17 @@ func (c *Client) takePoint(ctx context.Context, v metadata.Volume) (n metadata.S
 		c.notify("the store has not taken the volume's state of now yet; waiting. If this goes on, %s shows why", where)
 	})
 	take := func() (err error) { n, err = c.Meta.TakeMoment(ctx, v.ID); return err }
-	if err = take(); errors.Is(err, block.Invalid) && !v.Unsaved {
-		err = c.onceBegun(ctx, take)
+	for range openTries {
+		if err = take(); errors.Is(err, block.Invalid) && !v.Unsaved {
+			err = c.onceBegun(ctx, take)
+		}
+		if !errors.Is(err, block.Closed) {
+			break
+		}
+		if err = c.WhileOpen(ctx, v, func() error { return c.onceBegun(ctx, take) }); !errors.Is(err, block.Held) {
+			break
+		}
 	}
-	if !errors.Is(err, block.Closed) {
-		return n, err
-	}
-	err = c.WhileOpen(ctx, v, func() error { return c.onceBegun(ctx, take) })
 	return n, err
 }
 
