@@ -47,11 +47,9 @@ func backupCommand() *cli.Command {
 				Name: "check", ArgsUsage: "[STORE]", Usage: "try whether a store can be used for backups, and how fast it is; without STORE: the cluster's",
 				Flags: adminFlags(), Action: checkStore,
 			},
-			{
-				Name: "flush", ArgsUsage: "VOLUME", Usage: "store now what a killed gateway has left of a volume that nobody uses",
-				Flags: adminFlags(withFlag()), Action: adminFor([]string{"VOLUME"}, flushBackup),
-			},
 			restoreClusterCommand(),
+			flushCommand(),
+			claimCommand(),
 			gcCommand(),
 			{
 				Name: "delete", ArgsUsage: "VOLUME", Usage: "delete the backup of a deleted volume, with its snapshots",

@@ -2,104 +2,56 @@ package cli
 
 import (
 	"context"
-	"errors"
-	"log/slog"
 	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/backup/agent"
-	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/upload"
-	"github.com/sextantdisk/sextant/volume"
 )
 
-// flushEvery is how often it is looked whether all is stored.
-const flushEvery = 50 * time.Millisecond
+func flushCommand() *cli.Command {
+	return &cli.Command{
+		Name: "flush", ArgsUsage: "VOLUME", Usage: "upload now what the backup of a detached volume lacks",
+		Description: "Gateways do this by themselves. The command also repairs damage that has been found.\n\n" +
+			"--reset uploads the whole volume again, even if it is attached. Use it if the backup differs from\n" +
+			"the volume. Readable restore points are kept, but there are no new ones until the upload ends.",
+		Flags:  adminFlags(withFlag(), boolFlag("reset", "upload the whole volume again")),
+		Action: adminFor([]string{"VOLUME"}, flushBackup),
+	}
+}
 
-// flushBackup is 'backup flush'.
+type flushJSON struct {
+	Volume  string     `json:"volume"`
+	ID      string     `json:"id"`
+	Saved   *time.Time `json:"saved"`             // the last restore point that was stored; null if nothing was missing
+	Pending bool       `json:"pending,omitempty"` // the volume is attached, and its gateway performs the reset
+}
+
 func flushBackup(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	v, err := m.Volume(ctx, c.Args().First())
 	if err != nil {
 		return err
 	}
-	var saved time.Time
-	err = whileOpen(ctx, c, m, v, func(a *upload.Archive) error {
-		s, err := agent.AwaitSaved(ctx, clock.Real(), a, v.ID, 0)
-		saved = s.Saved
+	var done agent.Flushed
+	err = withAgent(ctx, c, m, func(a *agent.Agent, volumes agent.Volumes) (err error) {
+		done, err = a.Flush(ctx, volumes, v, c.Bool("reset"))
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	j := flushJSON{Volume: v.Name, ID: v.ID.String()}
-	if !saved.IsZero() {
-		j.Saved = &saved
-	}
-	if saved.IsZero() {
+	j := flushJSON{Volume: v.Name, ID: v.ID.String(), Pending: done.Pending}
+	switch {
+	case done.Pending:
+		did(c, "volume %s is attached, so its gateway uploads it again; 'sextant status' reports its backup until that has finished", v.Name)
+	case done.Saved.IsZero():
 		did(c, "the backup of volume %s has everything", v.Name)
-	} else {
-		did(c, "the backup of volume %s has everything up to %s", v.Name, times.Format(saved))
+	default:
+		j.Saved = &done.Saved
+		did(c, "the backup of volume %s has everything up to %s", v.Name, times.Format(done.Saved))
 	}
 	return show(c, j, func(*tabwriter.Writer) {})
-}
-
-type flushJSON struct {
-	Volume string     `json:"volume"`
-	ID     string     `json:"id"`
-	Saved  *time.Time `json:"saved"` // the last moment that was stored; null: nothing was missing
-}
-
-// whileOpen opens a volume that nobody uses, as a gateway does, so that its backup goes on, and runs f. If that
-// fails it does not wait for the store: the next gateway stores what is left.
-func whileOpen(ctx context.Context, c *cli.Context, m *metadata.Client, v metadata.Volume, f func(*upload.Archive) error) (failed error) {
-	log := slog.New(slog.DiscardHandler)
-	name := gatewayID(m.Peers())
-	settings := backupPlan(m, name)
-	plan := func() (upload.Plan, error) {
-		p, err := settings()
-		p.Every = time.Millisecond // somebody waits
-		return p, err
-	}
-	switch p, err := plan(); {
-	case err != nil:
-		return err
-	case p.Unable != nil:
-		return p.Unable
-	case p.Store == nil:
-		return usagef(c, "the cluster has no backup: 'sextant cluster set backup=…' begins one")
-	case v.Unsaved:
-		return usagef(c, "volume %s is left out of the backup: 'sextant volume set %s --backup on' changes that", v.Name, v.Name)
-	}
-	info, err := m.ClusterInfo(ctx)
-	if err != nil {
-		return err
-	}
-	pool := newPool(m, info.Cluster, name, log)
-	defer pool.Close()
-	archive := upload.New(upload.Config{Plan: plan, Clock: clock.Real(), Logger: log})
-	defer func() {
-		patient, cancel := context.WithCancel(ctx)
-		defer cancel()
-		if failed != nil {
-			cancel()
-		}
-		archive.Close(patient)
-	}()
-	manager := volume.NewManager(volume.Config{Archive: archive, Origin: origins(log, with(c)), Keys: with(c), Pool: pool, Metadata: m, Gateway: name, Description: "backup flush", Unattended: true, Logger: log})
-	defer manager.Close()
-	var open *volume.Volume
-	err = whenUnused(ctx, func() (err error) { open, err = manager.Acquire(ctx, v.ID, v.Name); return err })
-	if errors.Is(err, block.Held) {
-		return block.Errorf(block.Held, "volume %s is in use: its gateway stores what is written within seconds, and 'sextant status' tells if that is late", v.Name)
-	}
-	if err != nil {
-		return err
-	}
-	defer manager.Release(open)
-	return f(archive)
 }

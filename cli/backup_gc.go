@@ -3,8 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"math/rand/v2"
 	"text/tabwriter"
 	"time"
 
@@ -12,10 +10,8 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/upload"
 )
 
 // What is too old goes from a store by itself: the gateway that has a volume sees to it. Of a volume that
@@ -77,30 +73,4 @@ func ageBackups(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 			row(w, j.Volume, human(block.ByteCount(j.Bytes)), human(block.ByteCount(j.Condemned)), until, j.Moments, j.Forgotten, note)
 		}
 	}))
-}
-
-// ageDaily has a gateway look once a day for backups of deleted volumes that are too old. Several gateways
-// may do so: what is gone is gone.
-func ageDaily(ctx context.Context, m *metadata.Client, settings func() (upload.Plan, error), log *slog.Logger) {
-	for wait := rand.N(24 * time.Hour); ; wait = 24 * time.Hour {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
-		plan, err := settings()
-		if err != nil || plan.Store == nil {
-			continue
-		}
-		r := restore.Client{Store: plan.Store, Meta: m, Clock: clock.Real()}
-		all, err := r.GC(ctx, plan.Keep, false)
-		if err != nil && ctx.Err() == nil {
-			log.Warn("it could not be looked whether backups of deleted volumes are too old", "err", err)
-		}
-		for _, j := range all {
-			if j.Whole {
-				log.Info("the backup of a deleted volume was deleted: all of it was too old", "volume", j.Volume, "id", j.ID)
-			}
-		}
-	}
 }

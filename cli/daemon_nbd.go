@@ -23,7 +23,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/access"
 	"github.com/sextantdisk/sextant/nbd"
-	"github.com/sextantdisk/sextant/s3sync/upload"
 	"github.com/sextantdisk/sextant/volume"
 )
 
@@ -93,7 +92,6 @@ type gatewayConfig struct {
 // gateway is a running gateway.
 type gateway struct {
 	pool      *volume.Pool
-	archive   *upload.Archive
 	agent     *agent.Agent
 	manager   *volume.Manager
 	server    *nbd.Server
@@ -124,12 +122,11 @@ func startGateway(ctx context.Context, log *slog.Logger, client *metadata.Client
 	}
 	name := gatewayID(client.Peers())
 	g.pool = newPool(client, info.Cluster, name, log)
-	plan := backupPlan(client, name)
-	g.archive = upload.New(upload.Config{Plan: plan, Clock: clock.Real(), Logger: log})
 	ring := newKeyring(cfg.keys, log)
 	keys, described := unlocker(ring.unlock), strings.TrimSpace(cfg.description+" "+g.addr())
+	g.agent = newAgent(client, agent.Config{Cluster: info.Cluster, Gateway: name, Description: described, HasKeys: len(cfg.keys) > 0}, log)
 	g.manager = volume.NewManager(volume.Config{
-		Archive: g.archive, Origin: origins(log, keys), Pool: g.pool, Metadata: client, Gateway: name, Description: described,
+		Archive: g.agent, Origin: agentOrigins(g.agent, keys), Pool: g.pool, Metadata: client, Gateway: name, Description: described,
 		Takeover: cfg.takeover, Hold: cfg.hold, Logger: log,
 		Notes: func() map[string]uint64 { return cfg.tls.notes(client.Peers()) }, Keys: keys,
 	})
@@ -139,7 +136,7 @@ func startGateway(ctx context.Context, log *slog.Logger, client *metadata.Client
 		return nil, err
 	}
 	go closeFormer(ctx, client, g.manager, described, log)
-	g.startAgent(client, info.Cluster, name, described, plan, len(cfg.keys) > 0, log)
+	g.agent.Start(detachedVolumes{g.manager})
 	check := &keyCheck{keys: ring, gateway: name, client: client, clock: clock.Real()}
 	open := cfg.tls.openByDefault(g.listeners)
 	if open {
@@ -239,15 +236,13 @@ func (g *gateway) close() {
 		cancel()
 		_ = g.server.Close()
 	}
-	if g.agent != nil {
-		g.agent.Close()
-	}
+	g.agent.Stop()
 	g.manager.Close()
 	g.reporter.stop()
 	g.pool.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	g.archive.Close(ctx)
+	g.agent.Close(ctx)
 }
 
 // awaitCluster asks the metadata service who it is, for as long as it takes.

@@ -34,7 +34,7 @@ var contract = map[string][]string{
 	"volume allow": {"metadata", "output"}, "volume disallow": {"metadata", "output"},
 	"volume rename": {"metadata", "output"}, "volume set": {"backup", "bandwidth", "iops", "max-size", "metadata", "output", "owner"}, "volume restore": {"cluster-lost", "from", "metadata", "output", "time", "whole"},
 	"snapshot": nil, "snapshot create": {"metadata", "output", "time"}, "snapshot list": {"from", "metadata", "output"}, "snapshot delete": {"metadata", "output"},
-	"volume rollback": {"cluster-lost", "copies", "point", "from", "metadata", "output", "time"}, "backup": nil, "backup check": {"metadata", "output"}, "backup flush": {"metadata", "output"}, "backup restore-cluster": {"cluster", "cluster-lost", "from", "metadata", "output", "settings", "skip-deleted", "time"},
+	"volume rollback": {"cluster-lost", "copies", "point", "from", "metadata", "output", "time"}, "backup": nil, "backup check": {"metadata", "output"}, "backup flush": {"metadata", "output", "reset"}, "backup claim": {"metadata", "output"}, "backup restore-cluster": {"cluster", "cluster-lost", "from", "metadata", "output", "settings", "skip-deleted", "time"},
 	"backup gc": {"dry-run", "metadata", "output"}, "inspect backup": {"output"},
 	"backup delete": {"cluster", "force", "from", "metadata", "output"}, "backup list": {"from", "metadata", "output"}, "backup verify": {"from", "metadata", "output"}, "backup export": {"from", "metadata", "output", "time", "to"},
 	"pg trust":  {"all", "all-volumes", "lost", "metadata", "output", "segment"},

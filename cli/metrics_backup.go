@@ -19,15 +19,12 @@ var (
 
 // backupCollector looks at the backups of all open volumes when the metrics are read, and at others that wait
 // for a store.
-func backupCollector(a *upload.Archive, waits func() map[string]time.Time) collector {
+func backupCollector(uploads func() []upload.Status, waits func() map[string]time.Time) collector {
 	return collector{
 		all: []series{backupLag, backupWaiting, backupBehind, backupStored, backupPacks, backupFailing},
 		read: func(ch chan<- prometheus.Metric) {
-			if a == nil {
-				return
-			}
 			closed := waits()
-			for _, s := range a.Status() {
+			for _, s := range uploads() {
 				delete(closed, s.Name)
 				lag := 0.0
 				if !s.Since.IsZero() {

@@ -128,6 +128,6 @@ func gatewayMetrics(m metrics, g *gateway) {
 	m.gauge("nbd_connections", "Connections, those in their handshake among them.", func() float64 { return float64(g.server.Stats().Conns) })
 	m.gauge("nbd_handshakes", "Connections that have not opened an export.", func() float64 { return float64(g.server.Stats().Handshakes) })
 	m.gauge("nbd_in_flight_bytes", "Memory lent to requests in flight.", func() float64 { return float64(g.server.Stats().InFlight) })
-	m.MustRegister(volumeCollector(g.manager.Volumes), backupCollector(g.archive, g.agent.Waiting))
+	m.MustRegister(volumeCollector(g.manager.Volumes), backupCollector(g.agent.Uploads, g.agent.Waiting))
 	m.gauge("backup_troubled", "1 while this gateway cannot store backups; 'sextant status' says why.", g.backupTroubled)
 }

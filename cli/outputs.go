@@ -39,7 +39,7 @@ func outputs() map[string][]output {
 		"cluster show": only(clusterJSON{}), "cluster set": only([]settingJSON{}), "cluster upgrade": only(levelJSON{}), "cluster remove-gateway": done,
 		"cluster rebalance": only(balanceJSON{}), "cluster pause": done,
 		"backup list": only([]savedJSON{}), "backup verify": only([]faultJSON{}), "backup export": only(exportJSON{}),
-		"backup check": only(checkedJSON{}), "backup flush": only(flushJSON{}), "backup restore-cluster": only([]restoredJSON{}),
+		"backup check": only(checkedJSON{}), "backup flush": only(flushJSON{}), "backup claim": only(claimJSON{}), "backup restore-cluster": only([]restoredJSON{}),
 		"backup gc": only([]agingJSON{}), "backup delete": only([]deletedJSON{}),
 		"snapshot create": only(snapshotJSON{}), "snapshot list": only([]snapshotJSON{}), "snapshot delete": only(snapshotJSON{}),
 		"cert init": certs, "cert make": certs, "cert show": certs, "cert renew": certs, "key make": only(keyJSON{}),

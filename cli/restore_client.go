@@ -5,17 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/backup/agent"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
-	"github.com/sextantdisk/sextant/s3sync/upload"
 	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume/holder"
 )
@@ -78,11 +77,7 @@ func restoreClient(c *cli.Context, m *metadata.Client, s objstore.Store) *restor
 		return bringOver(ctx, c, m, v, from)
 	}
 	r.WhileOpen = func(ctx context.Context, v metadata.Volume, f func() error) error {
-		return whileOpen(ctx, c, m, v, func(a *upload.Archive) error {
-			end := confirmOften(a)
-			defer end()
-			return f()
-		})
+		return withAgent(ctx, c, m, func(a *agent.Agent, volumes agent.Volumes) error { return a.WhileOpen(ctx, volumes, v, f) })
 	}
 	return r
 }
@@ -129,21 +124,4 @@ func parseRef(c *cli.Context, source string) (restore.Ref, error) {
 		return ref, usageError{commandPath(c), err}
 	}
 	return ref, nil
-}
-
-// confirmOften has the metadata service hear soon what this command's own backup does, until end is called.
-func confirmOften(a *upload.Archive) (end func()) {
-	over := make(chan struct{})
-	var task sync.WaitGroup
-	task.Go(func() {
-		for {
-			select {
-			case <-over:
-				return
-			case <-time.After(flushEvery):
-				a.Confirm()
-			}
-		}
-	})
-	return func() { close(over); task.Wait() }
 }

@@ -1,97 +1,211 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/check"
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/upload"
+	"github.com/sextantdisk/sextant/volume"
 )
 
-// metadataTimeout bounds one request to the metadata service.
-const metadataTimeout = 10 * time.Second
+const (
+	// metadataTimeout bounds one request to the metadata service.
+	metadataTimeout = 10 * time.Second
+	// defaultPollEvery is far below record.TaskLease.
+	defaultPollEvery = 2 * time.Second
+)
 
-// Metadata is the part of the metadata client that the agent uses.
+// Metadata is the part of *metadata.Client that the agent uses.
 type Metadata interface {
+	Settings
+	client.Invoker
 	Volumes(ctx context.Context) ([]metadata.Volume, error)
 	Volume(ctx context.Context, nameOrID string) (metadata.Volume, error)
 	NoteBackup(ctx context.Context, t metadata.BackupTrouble) error
 }
 
-// Volumes opens detached volumes, which starts their upload.
+// Volumes opens detached volumes. An opening must call the agent's Open, and its Origin if the volume has one.
 type Volumes interface {
 	// Open opens a volume for no client, and returns the epoch of the opening. A client may take the
 	// volume over at any time. The caller must call release. Error kind: Held if the volume is in use.
 	Open(ctx context.Context, id block.VolumeID, name string) (epoch block.VolumeEpoch, release func(), err error)
 }
 
-// Uploads is the gateway's uploader. *upload.Archive implements it.
-type Uploads interface {
-	Status() []upload.Status
-	Hurry(id block.VolumeID, on bool)
-}
-
-// Publisher stores the access lists, owners and keys of volumes.
-type Publisher func(ctx context.Context, s objstore.Store, cluster block.ClusterID, all []metadata.Volume) error
-
 // Config is what an agent needs.
 type Config struct {
 	Cluster     block.ClusterID
 	Gateway     metadata.GatewayID
 	Description string // how status names the gateway
-	HasKeys     bool   // the gateway has keys for encrypted volumes
+	HasKeys     bool   // the gateway has key sources for encrypted volumes
 
-	Metadata Metadata
-	Plan     func() (upload.Plan, error) // see NewPlan
-	Volumes  Volumes
-	Uploads  Uploads
-	Publish  Publisher
-	// Age deletes the expired backups of deleted volumes, until its context ends.
-	Age func(ctx context.Context)
+	Metadata  Metadata
+	OpenStore StoreOpener
+	// LegacyExpire deletes the expired backups of deleted volumes. It is called daily while the
+	// cluster is below record.Level, and may be nil.
+	LegacyExpire func(ctx context.Context, p upload.Plan) error
 
 	Clock  clock.Clock
-	Rand   rand.Source // nil: a random seed
 	Logger *slog.Logger
+	// Uplink configures the uploader. The agent sets its Records, Cluster and Bulk, and draws from its Rand.
+	Uplink uplink.Options
+	// PollEvery is the interval between polls. The default is 2 seconds.
+	PollEvery time.Duration
+	// CompactAfter replaces upload.Plan.Waits, unless it is 0.
+	CompactAfter block.ByteCount
 }
 
-// Agent runs a gateway's background backup work.
+// Agent does the backup work of one gateway or command.
 type Agent struct {
-	watch  *backupWatch
-	turns  *turns
-	cancel context.CancelFunc
-	tasks  sync.WaitGroup
+	cfg     Config
+	clock   clock.Clock
+	log     *slog.Logger
+	plan    func() (upload.Plan, error)
+	records *client.Client
+	gate    *owner.Gate
+	checker *check.Checker
+	bulk    *bulk.Reader
+	archive *upload.Archive
+	uploads uplink.Control
+
+	state   clusterState
+	tasks   runner
+	origins followers
+	health  health
+
+	// The poll outlives the work, because sessions upload after their volumes are closed.
+	polling, working group
+	wakePoll         signal
 }
 
-// Start starts an agent. The caller must call Close.
-func Start(cfg Config) *Agent {
-	ctx, cancel := context.WithCancel(context.Background())
-	seen := newSavedEpochs(cfg.HasKeys)
-	a := &Agent{cancel: cancel, turns: newTurns(cfg.Clock)}
-	a.watch = &backupWatch{m: cfg.Metadata, plan: cfg.Plan, cluster: cfg.Cluster, archive: cfg.Uploads, clock: cfg.Clock, seen: seen,
-		log: cfg.Logger, publish: cfg.Publish, as: metadata.BackupTrouble{Gateway: cfg.Gateway, Description: cfg.Description}}
-	t := &tender{m: cfg.Metadata, plan: cfg.Plan, cluster: cfg.Cluster, manager: cfg.Volumes, archive: cfg.Uploads, clock: cfg.Clock,
-		rand: newRandom(cfg.Rand), log: cfg.Logger, seen: seen, turns: a.turns}
-	for _, run := range []func(context.Context){a.watch.run, t.run, cfg.Age} {
-		a.tasks.Go(func() { run(ctx) })
+// New returns an agent that polls, but takes no tasks before Start. The caller must call Close.
+func New(cfg Config) *Agent {
+	cfg.PollEvery = cmp.Or(cfg.PollEvery, defaultPollEvery)
+	if cfg.Uplink.Rand == nil {
+		cfg.Uplink.Rand = rand.Uint64
 	}
+	a := &Agent{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, records: client.New(cfg.Metadata), bulk: bulk.NewReader(), wakePoll: newSignal()}
+	plan := NewPlan(cfg.Metadata, cfg.Clock, cfg.OpenStore, cfg.Gateway)
+	a.plan = func() (upload.Plan, error) {
+		p, err := plan()
+		p.Waits = cmp.Or(cfg.CompactAfter, p.Waits)
+		return p, err
+	}
+	a.gate, a.checker = owner.NewGate(a.records, a.clock), check.New(a.records, a.clock)
+	a.state.init(a.clock)
+	a.tasks.init()
+	a.origins.init()
+	a.health.init()
+	cfg.Uplink.Records, cfg.Uplink.Cluster, cfg.Uplink.Bulk = a.records, link{a}, a.bulk
+	a.archive = upload.New(upload.Config{Plan: a.plan, Clock: a.clock, Logger: a.log, Uplink: cfg.Uplink})
+	a.uploads = a.archive.Control()
+	a.polling.init()
+	a.working.init()
+	a.polling.start(a.pollLoop)
 	return a
 }
 
-// Close stops the agent and waits for its goroutines.
-func (a *Agent) Close() {
-	a.cancel()
-	a.tasks.Wait()
-	a.turns.tasks.Wait()
+// Start makes the agent take tasks, and report whether this gateway can use the store.
+func (a *Agent) Start(volumes Volumes) {
+	a.tasks.accept(volumes)
+	a.working.start(a.watchLoop)
+	a.working.start(a.followLoop)
+	a.working.start(func(ctx context.Context) { a.legacyLoop(ctx, volumes) })
+	a.wakePoll.raise()
 }
 
-// Trouble returns the text for /healthz while the gateway cannot store backups, and "" otherwise.
-func (a *Agent) Trouble() string { return a.watch.told() }
+// Stop cancels the tasks and waits until they have released their volumes. Uploads continue.
+func (a *Agent) Stop() {
+	a.tasks.accept(nil)
+	a.working.stop()
+}
 
-// Waiting returns the volumes that wait for a failing store, by name, and since when.
-func (a *Agent) Waiting() map[string]time.Time { return a.watch.waits() }
+// Close waits until everything that was committed is stored, or until ctx ends, and then for all of
+// the agent's goroutines. The volumes must be closed.
+func (a *Agent) Close(ctx context.Context) {
+	a.Stop()
+	a.archive.Close(ctx)
+	a.polling.stop()
+	if ctx.Err() == nil && a.tasks.unreported() { // lets other gateways take the tasks at once
+		ctx, cancel := withTimeout(ctx, a.clock, time.Second)
+		defer cancel()
+		_ = a.poll(ctx) // otherwise their leases expire
+	}
+}
+
+// Opened implements volume.Archive.
+func (a *Agent) Opened(t *volume.Tap) volume.Backup { return a.Open(t) }
+
+// Open starts the backup of a volume that this gateway has opened.
+func (a *Agent) Open(v uplink.Volume) volume.Backup { return a.uploads.Open(a.origins.attach(v)) }
+
+// Uploads returns the state of each open volume's upload.
+func (a *Agent) Uploads() []upload.Status { return a.archive.Status() }
+
+// jitter returns a random duration in [0, limit).
+func (a *Agent) jitter(limit time.Duration) time.Duration {
+	return time.Duration(a.cfg.Uplink.Rand() % uint64(limit))
+}
+
+// sleep waits for d, or until wake is raised. It returns false if ctx ends first. wake may be nil.
+func (a *Agent) sleep(ctx context.Context, d time.Duration, wake signal) bool {
+	timer := a.clock.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-timer.C():
+	}
+	return ctx.Err() == nil
+}
+
+// group is a set of goroutines that are cancelled and joined together.
+type group struct {
+	ctx    context.Context //nolint:containedctx // the background context of the goroutines
+	cancel context.CancelFunc
+	mu     sync.Mutex // orders start and stop
+	wg     sync.WaitGroup
+}
+
+func (g *group) init() { g.ctx, g.cancel = context.WithCancel(context.Background()) }
+
+// start runs f in a new goroutine, unless the group has been stopped.
+func (g *group) start(f func(context.Context)) (started bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.ctx.Err() != nil {
+		return false
+	}
+	g.wg.Go(func() { f(g.ctx) })
+	return true
+}
+
+func (g *group) stop() {
+	g.mu.Lock()
+	g.cancel()
+	g.mu.Unlock()
+	g.wg.Wait()
+}
+
+// signal wakes one goroutine. Raising it never blocks.
+type signal chan struct{}
+
+func newSignal() signal { return make(signal, 1) }
+
+func (s signal) raise() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}

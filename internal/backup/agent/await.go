@@ -11,37 +11,49 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/upload"
 )
 
-// awaitEvery is how often AwaitSaved polls.
-const awaitEvery = 50 * time.Millisecond
+// The interval at which awaitSaved polls grows from awaitFirst to awaitLast.
+const (
+	awaitFirst = 20 * time.Millisecond
+	awaitLast  = time.Second
+)
 
-// AwaitSaved waits until a store has all of a volume, and tells which one, and the last moment that it took for
-// that, if any. If the backup stands still for as long as patience, which is not 0, that is an error. Error kinds:
-// Unavailable; Closed: the backup has ended here; those of the store.
-func AwaitSaved(ctx context.Context, c clock.Clock, a interface{ Status() []upload.Status }, id block.VolumeID, patience time.Duration) (upload.Status, error) {
+// awaitSaved waits until the store has everything of an open volume, and returns the upload's last
+// status. incomplete, given the store's address, reports that more is to come although nothing waits.
+// Unless stall is 0, it fails when the upload has made no progress for that long.
+// Error kinds: Unavailable; Closed: the upload has ended; those of the store.
+func awaitSaved(ctx context.Context, c clock.Clock, uploads func() []upload.Status, id block.VolumeID, stall time.Duration, incomplete func(address string) bool) (upload.Status, error) {
 	var last upload.Status
-	for moved := c.Now(); patience == 0 || c.Now().Sub(moved) < patience; {
-		all := a.Status()
+	for moved, wait := c.Elapsed(), awaitFirst; stall == 0 || c.Elapsed()-moved < stall; wait = min(wait+wait/8, awaitLast) {
+		all := uploads()
 		i := slices.IndexFunc(all, func(s upload.Status) bool { return s.Volume == id })
 		switch {
 		case i < 0 && last.Volume == id:
-			return last, block.Errorf(block.Closed, "the backup of volume %s has ended here: another gateway has the volume, or there is no backup any more", last.Name)
-		case i < 0: // it has yet to begin
-		case all[i].Err != nil && !errors.Is(all[i].Err, block.Unavailable):
+			return last, block.Errorf(block.Closed, "the upload of volume %s has ended: a gateway has taken the volume over, or its backup was turned off", last.Name)
+		case i < 0: // it has not started yet
+		case all[i].Err != nil && !transient(all[i].Err):
 			return all[i], all[i].Err
-		case all[i].Since.IsZero() && all[i].Behind == 0:
+		case all[i].Since.IsZero() && all[i].Behind == 0 && !incomplete(all[i].Store):
 			return all[i], nil
 		default:
 			s := all[i]
 			if s.Waiting > 0 && s.Err == nil || s.Stored != last.Stored || s.Behind != last.Behind {
-				moved = c.Now()
+				moved = c.Elapsed()
 			}
 			last = s
 		}
 		select {
 		case <-ctx.Done():
 			return last, ctx.Err()
-		case <-c.After(awaitEvery):
+		case <-c.After(wait):
 		}
 	}
-	return last, block.Errorf(block.Unavailable, "its backup stands still for %v now; groups that are behind: %d", patience, last.Behind)
+	if last.Err != nil {
+		return last, last.Err
+	}
+	return last, block.Errorf(block.Unavailable, "the upload has made no progress for %v; %d protection groups are behind", stall, last.Behind)
+}
+
+// transient reports whether the uploader retries soon after an error.
+func transient(err error) bool {
+	return errors.Is(err, block.Unavailable) || errors.Is(err, block.Stale) || errors.Is(err, block.Behind)
 }

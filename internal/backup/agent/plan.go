@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -34,17 +33,23 @@ func settingText(all []metadata.SettingInForce, name string) string {
 	return ""
 }
 
-// NewPlan reads out of the cluster's settings where volumes are backed up to, and how. A store that cannot
-// be used is tried anew each time, for somebody may have written its keys to a file. What it gives can be called from
-// many goroutines. gateway is who will store something, or empty.
+// NewPlan returns a function that reads the backup settings and opens their store. A store that cannot be
+// used is tried again on each call, because its credentials may have been added since. The function is safe
+// for concurrent use. gateway is empty for a command that stores nothing.
 func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.GatewayID) func() (upload.Plan, error) {
-	var opened sync.Mutex
-	var at, was string // the store's address, and what was agreed
+	busy := make(chan struct{}, 1) // guards the variables below, and is held across requests
+	var at, was string             // the last values of the settings backup and backup-begun
 	var store objstore.Store
 	begun := &begunFolder{m: m, gateway: gateway, fstab: "/etc/fstab"}
 	return func() (upload.Plan, error) {
 		ctx, cancel := withTimeout(context.Background(), c, metadataTimeout)
 		defer cancel()
+		select {
+		case <-ctx.Done():
+			return upload.Plan{}, block.Errorf(block.Unavailable, "reading the backup settings timed out")
+		case busy <- struct{}{}:
+		}
+		defer func() { <-busy }()
 		all, err := m.Settings(ctx)
 		if err != nil {
 			return upload.Plan{}, err
@@ -67,8 +72,6 @@ func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.Gatew
 				p.Keep.Weeks = d
 			}
 		}
-		opened.Lock()
-		defer opened.Unlock()
 		if address != at {
 			at, store, was = address, nil, ""
 		}
@@ -80,7 +83,7 @@ func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.Gatew
 				store = nil
 			}
 		}
-		if folder, ok := store.(*dir.Store); ok && agreed != was { // else it counts what the store has seen
+		if folder, ok := store.(*dir.Store); ok && agreed != was { // otherwise the store relies on what it has seen
 			folder.Expect(begun.cluster.String(), agreed == address)
 		}
 		was = agreed
@@ -91,8 +94,7 @@ func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.Gatew
 	}
 }
 
-// spareKept is how long a store that takes only what its disk has to spare keeps each second. When
-// it is half full that gets less: the oldest goes first.
+// spareKept is the retention of a store that takes only spare disk space. It shrinks once that is half full.
 const spareKept = time.Hour
 
 // spare bounds what such a store keeps.
@@ -104,7 +106,7 @@ func spare(p *upload.Plan) {
 	p.Spare, p.Keep = true, keep.Policy{All: spareKept}
 	limit, used, err := s.Room()
 	if err != nil || limit == 0 {
-		return // whoever stores something will say so
+		return // the next upload reports the error
 	}
 	p.Waits = max(limit/8, 16*block.MiB)
 	switch {

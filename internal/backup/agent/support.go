@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"bytes"
 	"context"
-	"math/rand/v2"
-	"sync"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 )
 
@@ -28,28 +30,11 @@ func withTimeout(parent context.Context, c clock.Clock, d time.Duration) (contex
 	}
 }
 
-// random is a source of random numbers that is safe for concurrent use.
-type random struct {
-	mu sync.Mutex
-	r  *rand.Rand
-}
-
-func newRandom(source rand.Source) *random {
-	if source == nil {
-		source = rand.NewPCG(rand.Uint64(), rand.Uint64())
+// byVolume returns a map's values in the order of their keys, so that requests do not depend on map order.
+func byVolume[T any](m map[block.VolumeID]T) []T {
+	all := make([]T, 0, len(m))
+	for _, id := range slices.SortedFunc(maps.Keys(m), func(a, b block.VolumeID) int { return bytes.Compare(a[:], b[:]) }) {
+		all = append(all, m[id])
 	}
-	return &random{r: rand.New(source)}
-}
-
-// duration returns a duration in [0, limit).
-func (r *random) duration(limit time.Duration) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return time.Duration(r.r.Int64N(int64(limit)))
-}
-
-func (r *random) shuffle(n int, swap func(i, j int)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.r.Shuffle(n, swap)
+	return all
 }

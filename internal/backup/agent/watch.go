@@ -12,69 +12,139 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/upload"
-	"github.com/sextantdisk/sextant/s3sync/view"
 )
+
+// The records show what is owed. This file adds what only a gateway knows: that it cannot use the store.
 
 const (
-	// watchEvery is how often a gateway looks whether it can store backups, and how long the store may take
-	// to answer. If it cannot it looks again soon, and is in trouble if it still cannot.
+	// watchEvery is how often a gateway checks that it can use the store, and how long a probe may take.
+	// After a first failure it checks again after watchAgain, and reports the second.
 	watchEvery = 10 * time.Second
 	watchAgain = 3 * time.Second
-	// storeFailsFor is from when on a volume that is open counts as one that cannot be stored.
+	// storeFailsFor is how long the upload of an open volume may fail before that is reported.
 	storeFailsFor = 20 * time.Second
-	// listLasts is for how long a list of the cluster's volumes is used, for each of them: some 30 s in a
-	// cluster with the most. All gateways ask for it.
-	listLasts = 7 * time.Millisecond
+	// awaitedFor is how many rounds of watchEvery a detached volume counts as waiting after an attempt.
+	awaitedFor = 30
 )
 
-// backupWatch finds out whether a gateway can store what it should, of volumes that are open, and of those
-// that nobody uses. It tells the metadata service if it cannot.
-type backupWatch struct {
-	m       Metadata
-	plan    func() (upload.Plan, error)
-	cluster block.ClusterID
-	archive Uploads
-	clock   clock.Clock
-	seen    *savedEpochs
-	log     *slog.Logger
-	as      metadata.BackupTrouble // who tells it
+// health is this gateway's view of the store.
+type health struct {
+	wake signal
 
-	publish Publisher
-	listed  []metadata.Volume // all, as of the last list
-	closed  []metadata.Volume // that may lack something in the store, as of the last list
-	until   time.Time         // when there is to be another one
-	missed  bool              // the metadata service was told of volumes that the store lacks
-
-	mu struct {
-		sync.Mutex
-		why   string
-		since map[string]time.Time // volumes that wait, by name
-	}
+	mu       sync.Mutex
+	blocked  bool   // the store is unusable for all volumes
+	suspect  bool   // a request has failed, so the store is probed
+	why      string // the trouble that was reported last
+	since    map[string]time.Time
+	detached map[block.VolumeID]awaited
+	logged   map[record.TaskKind]string // the last failure that was logged
 }
 
-func (w *backupWatch) run(ctx context.Context) {
-	if plan, err := w.plan(); err == nil {
-		w.seen.follow(plan)
+// awaited is a detached volume whose upload this gateway has tried and not finished.
+type awaited struct {
+	name   string
+	absent bool // the store has nothing of it, and no record says so
+	rounds int  // until it is forgotten
+}
+
+func (h *health) init() {
+	h.wake, h.detached, h.logged = newSignal(), map[block.VolumeID]awaited{}, map[record.TaskKind]string{}
+}
+
+func (h *health) await(id block.VolumeID, name string, absent bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.detached[id] = awaited{name, absent, awaitedFor}
+}
+
+func (h *health) done(id block.VolumeID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.detached, id)
+}
+
+func (h *health) suspectStore() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.suspect = true
+}
+
+func (h *health) unusable() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.blocked
+}
+
+// taskFailed logs a failure, unless the previous task of the kind failed in the same way.
+func (h *health) taskFailed(log *slog.Logger, t record.Task, err error) {
+	text, level := withoutRequestNames(err), slog.LevelWarn
+	h.mu.Lock()
+	if h.logged[t.Kind] == text {
+		level = slog.LevelDebug
 	}
-	failed := false
-	for wait := watchEvery; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-w.clock.After(wait):
+	h.logged[t.Kind], h.suspect = text, h.suspect || !ofOneVolume(err)
+	h.mu.Unlock()
+	log.Log(context.Background(), level, "a backup task has failed, and will be tried again", "task", t.Kind.String(), "volume", t.Name, "err", err)
+}
+
+// round starts a round of the watch. It returns the waiting detached volumes, and whether to probe the store.
+func (h *health) round() (detached []awaited, suspect bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id, x := range h.detached {
+		if x.rounds--; x.rounds > 0 {
+			h.detached[id] = x
+		} else {
+			delete(h.detached, id)
 		}
-		names, trouble, err := w.look(ctx)
+	}
+	suspect, h.suspect = h.suspect || h.blocked, false
+	return byVolume(h.detached), suspect
+}
+
+// Trouble returns the text for /healthz while the gateway cannot store backups, and "" otherwise.
+func (a *Agent) Trouble() string {
+	a.health.mu.Lock()
+	defer a.health.mu.Unlock()
+	if a.health.why == "" {
+		return ""
+	}
+	return "but backups cannot be stored: " + a.health.why
+}
+
+// Waiting returns the volumes that wait for a failing store, by name, and since when.
+func (a *Agent) Waiting() map[string]time.Time {
+	a.health.mu.Lock()
+	defer a.health.mu.Unlock()
+	all := map[string]time.Time{}
+	maps.Copy(all, a.health.since)
+	return all
+}
+
+func (a *Agent) watchLoop(ctx context.Context) {
+	failed, reported, address := false, false, ""
+	for wait := watchEvery; a.sleep(ctx, wait, a.health.wake); {
+		p, err := a.plan()
 		if err != nil {
 			continue // the metadata service does not answer
 		}
+		if p.Store != nil && p.Store.String() != address {
+			address = p.Store.String()
+			a.origins.wake.raise()
+		}
+		names, trouble := a.inspectStore(ctx, p)
+		if ctx.Err() != nil {
+			return
+		}
 		if trouble == nil || failed {
-			w.tell(ctx, names, trouble)
+			reported = a.reportTrouble(ctx, names, trouble, reported)
 		}
 		if wait = watchEvery; trouble != nil && !failed {
 			wait = watchAgain
@@ -83,59 +153,45 @@ func (w *backupWatch) run(ctx context.Context) {
 	}
 }
 
-// look gives the volumes that may lack something in the store, and why that cannot be stored, if it cannot. If it can
-// they are those that nobody uses, and of which the store may have nothing.
-func (w *backupWatch) look(ctx context.Context) (names []string, trouble, err error) {
-	plan, err := w.plan()
-	if err != nil {
-		return nil, nil, err
+// inspectStore returns why backups cannot be stored, and the volumes that wait. Without trouble, those
+// are the volumes that the store lacks below record.Level.
+func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string, trouble error) {
+	detached, suspect := a.health.round()
+	names, all, trouble := failing(a.archive.Status(), p.Spare, a.clock.Now())
+	blocked := p.Unable
+	if d, ok := p.Store.(*dir.Store); ok {
+		blocked = cmp.Or(blocked, d.Gone())
 	}
-	moved := w.seen.follow(plan)
-	if moved {
-		w.until = time.Time{}
+	if blocked == nil && p.Store != nil && suspect {
+		probing, cancel := withTimeout(ctx, a.clock, watchEvery)
+		_, blocked = objstore.First(probing, p.Store, pack.Root(a.cfg.Cluster, block.VolumeID{}), "", 1)
+		if blocked != nil && probing.Err() != nil {
+			blocked = block.Errorf(block.Unavailable, "%s does not answer within %v", p.Store, watchEvery)
+		}
+		cancel()
 	}
-	if plan.Store == nil && plan.Unable == nil {
-		return nil, nil, nil
+	a.health.mu.Lock()
+	a.health.blocked = blocked != nil
+	a.health.mu.Unlock()
+	if blocked != nil {
+		trouble, all = blocked, true
 	}
-	names, all, trouble := failing(w.archive.Status(), plan.Spare, w.clock.Now())
-	closed, err := w.lacking(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	if moved {
-		w.seen.miss(closed...)
-	}
-	if plan.Store != nil {
-		if err := w.publish(ctx, plan.Store, w.cluster, w.listed); err != nil {
-			w.log.Warn("who may use or open a volume cannot be stored with its backup", "err", err)
+	c, _ := a.state.get()
+	nameAbsent := trouble == nil && !c.Active && p.Store != nil && !p.Spare
+	for _, v := range detached {
+		if (all || v.absent && nameAbsent) && !slices.Contains(names, v.name) {
+			names = append(names, v.name)
 		}
 	}
-	gone := error(nil)
-	if folder, ok := plan.Store.(*dir.Store); ok {
-		gone = folder.Gone()
-	}
-	if err := cmp.Or(plan.Unable, gone); err != nil {
-		trouble, all = err, true
-	} else if len(closed) > 0 && !all {
-		if err := w.ask(ctx, view.Volume{Store: plan.Store, Cluster: w.cluster, ID: closed[0].ID}); err != nil {
-			trouble, all = err, true
-		}
-	}
-	if trouble == nil && !plan.Spare {
-		return w.seen.missed(closed), nil, nil
-	}
-	if !all { // the others are stored when it is their turn
-		return names, trouble, nil
-	}
-	for _, v := range closed {
-		if !slices.Contains(names, v.Name) {
-			names = append(names, v.Name)
-		}
-	}
-	return names, trouble, nil
+	return names, trouble
 }
 
-// failing are the open volumes that cannot be stored, and why. all: that holds for any other volume, too.
+// ofOneVolume reports whether an error says nothing about the store as a whole.
+func ofOneVolume(err error) bool {
+	return slices.ContainsFunc([]block.Kind{block.Held, block.Fenced, block.Mismatch, block.Corrupt, block.Version}, func(k block.Kind) bool { return errors.Is(err, k) })
+}
+
+// failing returns the open volumes that cannot be stored, and why. all means that the cause affects every volume.
 func failing(open []upload.Status, spare bool, now time.Time) (names []string, all bool, trouble error) {
 	for _, s := range open {
 		full := spare && errors.Is(s.Err, block.NoSpace)
@@ -143,97 +199,51 @@ func failing(open []upload.Status, spare bool, now time.Time) (names []string, a
 			continue
 		}
 		names = append(names, s.Name)
-		own := slices.ContainsFunc([]block.Kind{block.Held, block.Fenced, block.Mismatch, block.Corrupt, block.Version}, func(k block.Kind) bool { return errors.Is(s.Err, k) })
-		if trouble == nil || !own {
+		if own := ofOneVolume(s.Err); trouble == nil || !own {
 			trouble, all = s.Err, all || !own
 		}
 	}
 	return names, all, trouble
 }
 
-// lacking are the volumes that nobody uses, and of which the store may lack something.
-func (w *backupWatch) lacking(ctx context.Context) ([]metadata.Volume, error) {
-	if w.clock.Now().After(w.until) {
-		all, err := w.m.Volumes(ctx)
-		if err != nil {
-			return nil, err
-		}
-		w.listed = slices.Clone(all)
-		w.closed, w.until = all, w.clock.Now().Add(listLasts*time.Duration(len(all)))
-	}
-	w.closed = slices.DeleteFunc(w.closed, func(v metadata.Volume) bool { return !w.seen.lacks(v) })
-	return w.closed, nil
-}
-
-// ask has the store answer.
-func (w *backupWatch) ask(ctx context.Context, v view.Volume) error {
-	ctx, cancel := withTimeout(ctx, w.clock, watchEvery)
-	defer cancel()
-	_, err := v.List(ctx, pack.Manifests)
-	return err
-}
-
-// requestNames are in errors of stores: which request it was, for which object, and from which port. Without
-// them all gateways tell the same of one trouble, and status tells it once; the log has them.
+// requestNames matches what identifies a request in a store's error: its id, its object and its local port.
 var requestNames = regexp.MustCompile(`RequestID: [^,]*, (HostID: [^,]*, )?|[ /][0-9a-f-]{32,36}/[^ :]*|[^ ]*->`)
 
-// tell notes how the gateway does, and passes it on.
-func (w *backupWatch) tell(ctx context.Context, names []string, trouble error) {
-	why := ""
+// withoutRequestNames makes all gateways describe one fault alike, so that status shows it once. The log has the full text.
+func withoutRequestNames(err error) string { return requestNames.ReplaceAllString(err.Error(), "") }
+
+// reportTrouble records the gateway's state, and sends it to the leader unless there is nothing to say or
+// to withdraw. It returns whether the leader may now have a report.
+func (a *Agent) reportTrouble(ctx context.Context, names []string, trouble error, reported bool) bool {
+	why, since, now, h := "", map[string]time.Time{}, a.clock.Now(), &a.health
+	h.mu.Lock()
 	if trouble != nil {
-		why = requestNames.ReplaceAllString(trouble.Error(), "")
+		why = withoutRequestNames(trouble)
 		why = strings.ToValidUTF8(why[:min(len(why), metadata.BackupTroubleText)], "")
-	}
-	w.mu.Lock()
-	before, missed := w.mu.why, w.missed
-	w.mu.why, w.missed = why, why == "" && len(names) > 0
-	since := map[string]time.Time{}
-	for _, n := range names {
-		if why == "" {
-			break
-		}
-		if since[n] = w.mu.since[n]; since[n].IsZero() {
-			since[n] = w.clock.Now()
+		for _, n := range names {
+			since[n] = cmp.Or(h.since[n], now)
 		}
 	}
-	w.mu.since = since
-	w.mu.Unlock()
+	before := h.why
+	h.why, h.since = why, since
+	h.mu.Unlock()
 	switch {
-	case why == "" && before == "":
-		if !missed && !w.missed {
-			return
-		}
-	case why == "":
-		w.log.Info("backups can be stored again")
-	case before == "":
-		w.log.Error("backups cannot be stored; writes go on without", "err", trouble, "volumes", len(names))
+	case why == "" && before != "":
+		a.log.Info("backups can be stored again")
+	case why != "" && before == "":
+		a.log.Error("backups cannot be stored; writes go on without", "err", trouble, "volumes", len(names))
 	}
-	t := w.as
-	t.Why, t.Volumes = why, names[:min(len(names), metadata.BackupTroubleNames)]
+	troubled := why != "" || len(names) > 0
+	if !troubled && !reported {
+		return false
+	}
+	t := metadata.BackupTrouble{Gateway: a.cfg.Gateway, Description: a.cfg.Description, Why: why, Volumes: names[:min(len(names), metadata.BackupTroubleNames)]}
 	t.More = len(names) - len(t.Volumes)
-	ctx, cancel := withTimeout(ctx, w.clock, metadataTimeout)
+	ctx, cancel := withTimeout(ctx, a.clock, metadataTimeout)
 	defer cancel()
-	if err := w.m.NoteBackup(ctx, t); err != nil {
-		w.log.Debug("the metadata service does not hear how backups do", "err", err)
+	if err := a.cfg.Metadata.NoteBackup(ctx, t); err != nil {
+		a.log.Debug("cannot report the state of the backup store", "err", err)
+		return true
 	}
-}
-
-// told is what /healthz says of it.
-func (w *backupWatch) told() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.mu.why == "" {
-		return ""
-	}
-	return "but backups cannot be stored: " + w.mu.why
-}
-
-// waits are the volumes that wait for the store, and since when that is known.
-func (w *backupWatch) waits() map[string]time.Time {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.mu.since == nil {
-		return map[string]time.Time{}
-	}
-	return maps.Clone(w.mu.since)
+	return troubled
 }

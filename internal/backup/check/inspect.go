@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
@@ -61,7 +62,39 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 			return nil, err
 		}
 	}
+	if err := x.comparePublished(ctx); err != nil {
+		return nil, err
+	}
 	return x, x.highestEpoch(ctx)
+}
+
+// comparePublished asks for another publication if the store has lost a part of the last one (K34).
+func (x *inspection) comparePublished(ctx context.Context) error {
+	r := &x.record
+	if r.Published < r.Revision || r.State == record.Purged || x.found.End == (record.Head{}) {
+		return nil
+	}
+	stored, err := catalog.Describe(ctx, x.at)
+	if err != nil && !view.Unreadable(err) {
+		return err
+	}
+	x.found.Republish = err != nil || stored.Fallback != nil || stored.Revision < r.Published
+	names := make(map[string]bool, len(x.found.Snapshots))
+	for _, s := range x.found.Snapshots {
+		names[s.Name] = true
+	}
+	for _, s := range r.Snapshots {
+		x.found.Republish = x.found.Republish || !names[s.Name] && !slices.Contains(x.found.Lost, s.Point.Number)
+	}
+	if x.found.Republish || stored.Access == 0 {
+		return nil
+	}
+	access, err := x.at.Access(ctx)
+	if err != nil && !view.Unreadable(err) {
+		return err
+	}
+	x.found.Republish = err != nil || access == nil || access.Number < view.AccessNumber(stored.Access)
+	return nil
 }
 
 // history compares the chain and the runs with the record. It returns nil if the store has no history.

@@ -19,7 +19,7 @@ import (
 )
 
 // Report passes the faults that a reader has found in s to the records of the volumes that own the
-// objects (K38). A failed checksum is recorded as damage. A missing object is left to the
+// objects (K38). A failed checksum is recorded as damage. For a missing object it only requests a
 // check, which waits before it believes that. Faults in other stores and clusters are ignored, and so
 // are all below record.Level.
 func Report(ctx context.Context, records *client.Client, s objstore.Store, faults []view.Fault) error {
@@ -56,10 +56,12 @@ func reportVolume(ctx context.Context, records *client.Client, c record.Cluster,
 	}
 	var corrupt []view.Fault
 	var groupSize block.ByteCount
+	suspected := false
 	for _, f := range faults {
 		switch {
 		case f.Filler: // the compaction that wrote it has reported it
 		case !errors.Is(f.Err, block.Corrupt) || strings.Count(string(f.Key), "/") < 2:
+			suspected = true
 		default:
 			if corrupt = append(corrupt, f); groupSize == 0 && len(f.Blocks) > 0 {
 				if groupSize, err = groupSizeOf(ctx, at); err != nil {
@@ -68,7 +70,10 @@ func reportVolume(ctx context.Context, records *client.Client, c record.Cluster,
 			}
 		}
 	}
-	return report(ctx, records, r, corrupt, groupSize)
+	if err := report(ctx, records, r, corrupt, groupSize); err != nil || !suspected {
+		return err
+	}
+	return records.RequestCheck(ctx, at.ID)
 }
 
 func groupSizeOf(ctx context.Context, at view.Volume) (block.ByteCount, error) {

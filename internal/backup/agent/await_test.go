@@ -1,0 +1,42 @@
+package agent
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/backuptest"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/upload"
+)
+
+// A stalled upload gives up its slot. One over a slow link takes as long as it takes.
+func TestStalledUploadIsNotAwaited(t *testing.T) {
+	id := block.VolumeID{1}
+	for name, c := range map[string]struct {
+		s       upload.Status
+		filling bool
+		want    time.Duration
+	}{
+		"a group cannot be read":   {upload.Status{Behind: 1}, false, uploadStall},
+		"the store is down":        {upload.Status{Waiting: 1, Err: block.Errorf(block.Unavailable, "no answer")}, false, uploadStall},
+		"the origin is down":       {upload.Status{}, true, uploadStall},
+		"a pack takes a long time": {upload.Status{Waiting: 1}, false, time.Hour},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			clock, began := backuptest.New(t).Clock, time.Now()
+			_, err := awaitSaved(t.Context(), clock, func() []upload.Status {
+				s := c.s
+				if s.Volume = id; time.Since(began) >= time.Hour {
+					s.Behind = 0
+				} else if !c.filling {
+					s.Since = began
+				}
+				return []upload.Status{s}
+			}, id, uploadStall, func(string) bool { return c.filling })
+			if took := time.Since(began).Round(time.Minute); took != c.want || (err == nil) != (c.want == time.Hour) {
+				t.Errorf("%s: it took %v, want %v: %v", name, took, c.want, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,167 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/upload"
+)
+
+const (
+	// uploadStall is how long an upload task may make no progress before it gives up its slot. It exceeds
+	// the five minutes for which a session waits for a missing pack (K38).
+	uploadStall = 7 * time.Minute
+	// fullUploadWait is how long a full upload waits for its turn before it returns the task.
+	fullUploadWait = 10 * time.Second
+	// confirmEvery is how often a command renews its lease while it waits for a restore point.
+	confirmEvery = 50 * time.Millisecond
+)
+
+// uploadTask opens a detached volume until the store has all of it. Its session then commits that (K33).
+func (a *Agent) uploadTask(ctx context.Context, s objstore.Store, t record.Task, volumes Volumes) error {
+	a.health.await(t.Volume, t.Name, false)
+	if _, err := a.gate.Confirm(ctx, s); err != nil {
+		return err
+	}
+	r, _, err := a.records.Record(ctx, t.Volume)
+	if err != nil {
+		return err
+	}
+	_, err = a.upload(ctx, volumes, t.Volume, t.Name, r.Head.Point.Number == 0 || r.Repair().Reset)
+	return err
+}
+
+// upload opens a detached volume until the store has all of it. It returns the epoch of that opening,
+// or 0 if it has left the work to a client's gateway or to a later attempt.
+func (a *Agent) upload(ctx context.Context, volumes Volumes, id block.VolumeID, name string, full bool) (block.VolumeEpoch, error) {
+	if full {
+		timer := a.clock.NewTimer(fullUploadWait)
+		defer timer.Stop()
+		select {
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		case <-timer.C():
+			return 0, nil
+		case a.tasks.fullUploads <- struct{}{}:
+			defer func() { <-a.tasks.fullUploads }()
+		}
+	}
+	epoch, release, err := volumes.Open(ctx, id, name)
+	if err != nil {
+		return 0, a.explainOpen(ctx, id, err)
+	}
+	defer release()
+	a.log.Info("opened a detached volume to complete its backup", "volume", name)
+	a.archive.Hurry(id, true)
+	defer a.archive.Hurry(id, false) // a client may have attached it meanwhile
+	switch _, err = a.awaitSaved(ctx, id, uploadStall); {
+	case errors.Is(err, block.Closed):
+		return 0, nil
+	case err != nil:
+		return 0, err
+	}
+	a.health.done(id)
+	return epoch, nil
+}
+
+func (a *Agent) awaitSaved(ctx context.Context, id block.VolumeID, stall time.Duration) (upload.Status, error) {
+	return awaitSaved(ctx, a.clock, a.archive.Status, id, stall, func(address string) bool { return a.mustFill(id, address) })
+}
+
+// explainOpen classifies a failure to open a volume. It returns nil if no upload is owed any more.
+func (a *Agent) explainOpen(ctx context.Context, id block.VolumeID, failure error) error {
+	v, err := a.cfg.Metadata.Volume(ctx, id.String())
+	switch {
+	case errors.Is(err, block.NotFound), err == nil && (v.Deleting || v.Leased && errors.Is(failure, block.Held)):
+		a.health.done(id)
+		return nil
+	case err == nil && v.Keys != nil && errors.Is(failure, block.Held):
+		a.health.done(id)
+		return unableError{failure} // this gateway has none of its keys
+	}
+	return failure
+}
+
+// WhileOpen opens a detached volume for a command, so that its backup continues, and runs f.
+// Error kinds: Held: the volume is in use, or the store is in conflict; Invalid; those of the store.
+func (a *Agent) WhileOpen(ctx context.Context, volumes Volumes, v metadata.Volume, f func() error) error {
+	if _, err := a.admit(ctx, v); err != nil {
+		return err
+	}
+	_, release, err := volumes.Open(ctx, v.ID, v.Name)
+	if err != nil {
+		return err
+	}
+	defer release()
+	a.archive.Hurry(v.ID, true)
+	// Requests for a restore point, and their answers, travel in lease renewals.
+	var renewing group
+	renewing.init()
+	defer renewing.stop()
+	renewing.start(func(ctx context.Context) {
+		for a.sleep(ctx, confirmEvery, nil) {
+			a.archive.Confirm()
+		}
+	})
+	return f()
+}
+
+// admit checks that a command may write a volume's backup (K25, K30).
+func (a *Agent) admit(ctx context.Context, v metadata.Volume) (record.Cluster, error) {
+	p, err := a.usablePlan()
+	if err != nil {
+		return record.Cluster{}, err
+	}
+	if v.Unsaved {
+		return record.Cluster{}, notBackedUpError{block.Errorf(block.Invalid, "volume %s is left out of the backup: 'sextant volume set %s --backup on' changes that", v.Name, v.Name)}
+	}
+	return link{a}.Confirm(ctx, a.patient(p.Store))
+}
+
+// Flushed is the result of Flush.
+type Flushed struct {
+	// Saved is the time of the last restore point that was stored, or zero if nothing was missing.
+	Saved time.Time
+	// Pending means that a reset was recorded for an attached volume. Its gateway performs it.
+	Pending bool
+}
+
+// Flush uploads what the backup of a detached volume lacks, and repairs it. With reset it uploads the
+// whole volume again (K39). Error kinds: those of WhileOpen; Version.
+func (a *Agent) Flush(ctx context.Context, volumes Volumes, v metadata.Volume, reset bool) (done Flushed, err error) {
+	c, err := a.admit(ctx, v)
+	if err != nil {
+		return done, err
+	}
+	if reset {
+		if !c.Active {
+			return done, block.Errorf(block.Version, "--reset needs cluster level %d. When all daemons are upgraded, run: sextant cluster upgrade", record.Level)
+		}
+		if _, err := a.records.ReportDamage(ctx, c.Generation, v.ID, record.Damage{Detail: "an operator requested a reset"}); err != nil {
+			return done, err
+		}
+	}
+	_, release, err := volumes.Open(ctx, v.ID, v.Name)
+	if err != nil {
+		if now, again := a.cfg.Metadata.Volume(ctx, v.ID.String()); reset && errors.Is(err, block.Held) && again == nil && now.Leased {
+			return Flushed{Pending: true}, nil
+		}
+		return done, err
+	}
+	a.archive.Hurry(v.ID, true)
+	status, err := a.awaitSaved(ctx, v.ID, 0)
+	release()
+	if err != nil || !c.Active {
+		return Flushed{Saved: status.Saved}, err
+	}
+	final, err := a.uploads.Wait(ctx, v.ID)
+	if err == nil && !final {
+		err = block.Errorf(block.Unavailable, "the backup of volume %s is not known to be complete: it was opened again, or damage was found. 'sextant status' shows what is missing", v.Name)
+	}
+	return Flushed{Saved: status.Saved}, err
+}

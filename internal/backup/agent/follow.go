@@ -1,0 +1,197 @@
+package agent
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/origin"
+	"github.com/sextantdisk/sextant/s3sync/view"
+	"github.com/sextantdisk/sextant/volume"
+)
+
+// An origin follows the setting backup once its restore point is verified in the new store (K33).
+// The check task commits that. This file does the same for open volumes, which keep the address that
+// they were opened with.
+
+// followEvery is how often a new store that lacks an open volume's origin is looked at again. The
+// operator may still be copying the objects.
+const followEvery = 10 * time.Minute
+
+// followers are the origins of the open volumes.
+type followers struct {
+	wake signal
+	mu   sync.Mutex
+	all  map[block.VolumeID]*follower
+}
+
+func (f *followers) init() { f.wake, f.all = newSignal(), map[block.VolumeID]*follower{} }
+
+func (f *followers) of(id block.VolumeID) *follower {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.all[id]
+}
+
+func (f *followers) list() []*follower {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return byVolume(f.all)
+}
+
+// attach makes a volume report its origin's present address to the uploader.
+func (f *followers) attach(v uplink.Volume) uplink.Volume {
+	x := f.of(v.Volume().ID)
+	if x == nil {
+		return v
+	}
+	x.opened.Store(&v)
+	return followedVolume{v, x}
+}
+
+type followedVolume struct {
+	uplinkVolume
+	follower *follower
+}
+
+// uplinkVolume can be embedded, although the interface has a method named Volume.
+type uplinkVolume = uplink.Volume
+
+// Cut implements uplink.Volume.
+func (v followedVolume) Cut() volume.Cut {
+	cut := v.uplinkVolume.Cut()
+	if address := v.follower.String(); cut.Origin != nil && cut.Origin.Store != address {
+		moved := *cut.Origin
+		moved.Store, cut.Origin = address, &moved
+	}
+	return cut
+}
+
+// follower is the store that has one open volume's origin. Each request goes to the present one.
+type follower struct {
+	id     block.VolumeID
+	name   string
+	origin metadata.Origin
+	store  atomic.Pointer[objstore.Store] // nil until it is opened
+	opened atomic.Pointer[uplink.Volume]  // nil until the volume's backup has started
+}
+
+// followedOrigin ends the following when the volume closes its origin.
+type followedOrigin struct {
+	*origin.Origin
+	forget func()
+}
+
+// Close implements volume.Origin.
+func (o followedOrigin) Close() {
+	o.Origin.Close()
+	o.forget()
+}
+
+// Origin returns the reader of a volume's origin. Call it before Open. unlock may be nil.
+func (a *Agent) Origin(v *metadata.Volume, unlock view.Unlock) volume.Origin {
+	f, all := &follower{id: v.ID, name: v.Name, origin: *v.Origin}, &a.origins
+	all.mu.Lock()
+	all.all[f.id] = f
+	all.mu.Unlock()
+	open := func(ctx context.Context, address string) (objstore.Store, error) {
+		if p, err := a.usablePlan(); err == nil {
+			a.follow(ctx, f, p.Store)
+		}
+		if f.store.Load() == nil {
+			s, err := a.cfg.OpenStore(ctx, address)
+			if err != nil {
+				return nil, err
+			}
+			f.store.CompareAndSwap(nil, &s)
+		}
+		return f, nil
+	}
+	reader := origin.New(origin.Config{Open: open, Unlock: unlock, Clock: a.clock, Logger: a.log, Bulk: a.bulk}, f.origin)
+	return followedOrigin{reader, func() {
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		if all.all[f.id] == f {
+			delete(all.all, f.id)
+		}
+	}}
+}
+
+// follow moves an origin to the cluster's store s, if that has it. It reports whether to try again soon.
+func (a *Agent) follow(ctx context.Context, f *follower, s objstore.Store) (failed bool) {
+	if f.String() == s.String() {
+		f.store.Store(&s)
+		return false
+	}
+	if f.origin.Loose {
+		return false
+	}
+	there, err := a.checker.HasOrigin(ctx, s, f.origin)
+	if !there {
+		a.log.Debug("the backup store does not have a volume's origin, so the former store is still needed", "volume", f.name, "former", f.String(), "err", err)
+		return err != nil
+	}
+	f.store.Store(&s)
+	a.log.Info("a volume now reads its origin from the new backup store", "volume", f.name, "store", s.String())
+	if c, _ := a.state.get(); c.Active {
+		_ = a.records.MoveOrigin(ctx, c.Generation, f.id, s.String()) // otherwise the volume's next check commits it
+	}
+	return false
+}
+
+func (a *Agent) followLoop(ctx context.Context) {
+	for wait := followEvery; a.sleep(ctx, wait, a.origins.wake); {
+		all := a.origins.list()
+		if wait = followEvery; len(all) == 0 {
+			continue
+		}
+		p, err := a.usablePlan()
+		for _, f := range all {
+			if err != nil || a.follow(ctx, f, p.Store) {
+				wait = watchEvery
+			}
+		}
+	}
+}
+
+// mustFill reports whether a volume's restore points are incomplete until it has all its data, because
+// its origin is not in the store at an address (K24).
+func (a *Agent) mustFill(id block.VolumeID, address string) bool {
+	f := a.origins.of(id)
+	if f == nil || !f.origin.Loose && f.String() == address {
+		return false
+	}
+	v := f.opened.Load()
+	return v != nil && (*v).Lacks()
+}
+
+// String implements objstore.Store.
+func (f *follower) String() string {
+	if s := f.store.Load(); s != nil {
+		return (*s).String()
+	}
+	return f.origin.Store
+}
+
+// Get implements objstore.Store.
+func (f *follower) Get(ctx context.Context, k objstore.Key, offset, length block.ByteCount) ([]byte, error) {
+	return (*f.store.Load()).Get(ctx, k, offset, length)
+}
+
+// List implements objstore.Store.
+func (f *follower) List(ctx context.Context, prefix string, after objstore.Key) ([]objstore.Object, bool, error) {
+	return (*f.store.Load()).List(ctx, prefix, after)
+}
+
+// Put implements objstore.Store.
+func (f *follower) Put(context.Context, objstore.Key, []byte) error { return errOriginReadOnly }
+
+// Delete implements objstore.Store.
+func (f *follower) Delete(context.Context, objstore.Key) error { return errOriginReadOnly }
+
+var errOriginReadOnly = block.Errorf(block.Invalid, "an origin is only read")

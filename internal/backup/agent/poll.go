@@ -1,0 +1,156 @@
+package agent
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+)
+
+// repeatAfter is when a head is reported a second time. The leader commits heads within a minute,
+// but loses those that it has not committed if it fails.
+const repeatAfter = 2 * time.Minute
+
+// clusterState is what the agent has learned from the leader, and the heads that it has to report.
+type clusterState struct {
+	clock clock.Clock
+
+	mu      sync.Mutex
+	known   bool // a reply has arrived
+	cluster record.Cluster
+	updated time.Duration // when cluster was set
+	// base is the cluster's wall time at which clock.Elapsed was 0. It is zero until the leader sends a time.
+	base    time.Time
+	reports map[block.VolumeID]queuedReport
+}
+
+type queuedReport struct {
+	record.Report
+	due  time.Duration
+	sent bool
+}
+
+func (s *clusterState) init(c clock.Clock) { s.clock, s.reports = c, map[block.VolumeID]queuedReport{} }
+
+func (s *clusterState) get() (c record.Cluster, known bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cluster, s.known
+}
+
+// observe records the reply to a request that was sent at a time. It reports whether the generation or
+// the ownership has changed.
+func (s *clusterState) observe(c record.Cluster, sent time.Duration) (changed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.clock.Elapsed()
+	if c.Generation < s.cluster.Generation && sent <= s.updated {
+		return false // a later request has overtaken this one
+	}
+	changed = c.Generation != s.cluster.Generation || c.Ownership != s.cluster.Ownership
+	s.cluster, s.known, s.updated = c, true, now
+	if c.Now.IsZero() {
+		return changed
+	}
+	// The leader read its time between sent and now. The estimate starts at the local clock and
+	// moves only as far as that proves it wrong, so a slow reply does not disturb it (K35).
+	if s.base.IsZero() {
+		s.base = s.clock.Now().Round(0).Add(-now)
+	}
+	if earliest, latest := c.Now.Add(-now), c.Now.Add(-sent); s.base.Before(earliest) {
+		s.base = earliest
+	} else if s.base.After(latest) {
+		s.base = latest
+	}
+	return changed
+}
+
+// now returns the cluster's wall time. ok is false if the leader has sent none.
+func (s *clusterState) now() (t time.Time, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.base.IsZero() {
+		return time.Time{}, false
+	}
+	return s.base.Add(s.clock.Elapsed()), true
+}
+
+// queue replaces a volume's report.
+func (s *clusterState) queue(r record.Report) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reports[r.Volume] = queuedReport{Report: r}
+}
+
+func (s *clusterState) due() (all []record.Report) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.clock.Elapsed()
+	for _, q := range byVolume(s.reports) {
+		if q.due <= now {
+			all = append(all, q.Report)
+		}
+	}
+	return all
+}
+
+// delivered notes that the leader has received reports.
+func (s *clusterState) delivered(all []record.Report) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range all {
+		switch q := s.reports[r.Volume]; {
+		case q.Report != r:
+		case q.sent:
+			delete(s.reports, r.Volume)
+		default:
+			s.reports[r.Volume] = queuedReport{Report: r, due: s.clock.Elapsed() + repeatAfter, sent: true}
+		}
+	}
+}
+
+func (a *Agent) pollLoop(ctx context.Context) {
+	for more := true; more; more = a.sleep(ctx, a.cfg.PollEvery, a.wakePoll) {
+		if err := a.poll(ctx); err != nil && ctx.Err() == nil {
+			a.log.Debug("cannot poll for backup tasks", "err", err)
+		}
+	}
+}
+
+func (a *Agent) poll(ctx context.Context) error {
+	ctx, cancel := withTimeout(ctx, a.clock, metadataTimeout)
+	defer cancel()
+	p := record.Poll{Gateway: a.cfg.Gateway, Keys: a.cfg.HasKeys, Reports: a.state.due(), Closing: a.uploads.Closing()}
+	if p.Running, p.Ended, p.Slots = a.tasks.snapshot(); a.health.unusable() {
+		p.Slots = nil // leave the tasks to gateways that can use the store
+	}
+	sent := a.clock.Elapsed()
+	reply, err := a.records.Poll(ctx, p)
+	if err != nil {
+		return err
+	}
+	a.observe(reply.Cluster, sent)
+	a.state.delivered(p.Reports)
+	a.tasks.delivered(len(p.Ended))
+	for _, f := range reply.Fenced {
+		a.uploads.Fenced(f)
+	}
+	for _, t := range reply.Tasks {
+		a.startTask(t, reply.Cluster)
+	}
+	return nil
+}
+
+// observe records the cluster's state, and wakes whatever depends on a change.
+func (a *Agent) observe(c record.Cluster, sent time.Duration) {
+	if !a.state.observe(c, sent) {
+		return
+	}
+	a.tasks.cancelOutdated(c.Generation)
+	a.uploads.Refresh()
+	a.health.wake.raise()
+	a.origins.wake.raise()
+}

@@ -1,0 +1,144 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+const (
+	// maxUploads bounds the detached volumes that a gateway has open. At most maxFullUploads of them
+	// are uploaded completely, which can take hours and must not delay those that lack a few writes.
+	maxUploads     = 4
+	maxFullUploads = 2
+	// maxChecks includes those that wait to look at a fault again. Only one reads a history at a time.
+	maxChecks = 8
+	// maxRepairs bounds the attached volumes that are repaired at once.
+	maxRepairs = 4
+)
+
+func taskLimits() map[record.TaskKind]int {
+	return map[record.TaskKind]int{
+		record.TaskClaim: 1, record.TaskToken: 1, record.TaskPublish: 1, record.TaskSurvey: 1, record.TaskCheck: maxChecks,
+		record.TaskRepair: maxRepairs, record.TaskUpload: maxUploads, record.TaskCompact: 1, record.TaskDelete: 2,
+	}
+}
+
+// runner tracks the tasks that this gateway holds.
+type runner struct {
+	// These hold a value for each full upload and each content check.
+	fullUploads, contentChecks chan struct{}
+
+	mu      sync.Mutex
+	volumes Volumes // nil while it takes no tasks
+	running []*running
+	ended   []record.Outcome // that the leader has not heard of, the oldest first
+}
+
+type running struct {
+	record.Task
+	generation record.Generation
+	cancel     context.CancelFunc
+}
+
+func (r *runner) init() {
+	r.fullUploads, r.contentChecks = make(chan struct{}, maxFullUploads), make(chan struct{}, 1)
+}
+
+func (r *runner) accept(volumes Volumes) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.volumes = volumes
+}
+
+// snapshot returns the tasks' part of a poll.
+func (r *runner) snapshot() (tasks []record.Task, ended []record.Outcome, slots map[record.TaskKind]int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	slots = taskLimits()
+	for _, x := range r.running {
+		tasks = append(tasks, x.Task)
+		slots[x.Kind] = max(0, slots[x.Kind]-1)
+	}
+	if r.volumes == nil {
+		slots = nil
+	}
+	return tasks, slices.Clone(r.ended), slots
+}
+
+// delivered drops the n oldest outcomes.
+func (r *runner) delivered(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ended = slices.Delete(r.ended, 0, n)
+}
+
+func (r *runner) unreported() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.ended) > 0
+}
+
+// add registers a task. It returns nil if the task is running already, or the agent has stopped.
+func (r *runner) add(x *running) Volumes {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.volumes == nil || slices.ContainsFunc(r.running, func(y *running) bool { return x.Kind == y.Kind && x.Volume == y.Volume }) {
+		return nil
+	}
+	r.running = append(r.running, x)
+	return r.volumes
+}
+
+func (r *runner) end(x *running, o record.Outcome) {
+	x.cancel()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running = slices.DeleteFunc(r.running, func(y *running) bool { return y == x })
+	r.ended = append(r.ended, o)
+}
+
+// cancelOutdated cancels the tasks whose reports a new generation would refuse. Uploads follow the
+// generation by themselves, and claims and token rounds begin new ones.
+func (r *runner) cancelOutdated(g record.Generation) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, x := range r.running {
+		if x.generation != g && x.Kind != record.TaskUpload && x.Kind != record.TaskClaim && x.Kind != record.TaskToken {
+			x.cancel()
+		}
+	}
+}
+
+// unableError is the failure of a task that another gateway may be able to do.
+type unableError struct{ error }
+
+func (e unableError) Unwrap() error { return e.error }
+
+// startTask runs a task in its own goroutine. c is the cluster's state when the task was assigned.
+func (a *Agent) startTask(t record.Task, c record.Cluster) {
+	ctx, cancel := context.WithCancel(a.working.ctx)
+	x := &running{Task: t, generation: c.Generation, cancel: cancel}
+	volumes := a.tasks.add(x)
+	if volumes == nil {
+		cancel()
+		return
+	}
+	started := a.working.start(func(context.Context) {
+		o := record.Outcome{Task: t}
+		// After Stale the records decide again whether the task is owed.
+		if err := a.runTask(ctx, t, c, volumes); err != nil && ctx.Err() == nil && !errors.Is(err, block.Stale) {
+			o.Error, o.Unable = record.Text(withoutRequestNames(err)), errors.As(err, new(unableError))
+			a.health.taskFailed(a.log, t, err)
+		}
+		a.tasks.end(x, o)
+		a.wakePoll.raise()
+	})
+	if !started {
+		a.tasks.end(x, record.Outcome{Task: t})
+	}
+}

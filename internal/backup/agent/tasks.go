@@ -1,0 +1,195 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/catalog"
+	"github.com/sextantdisk/sextant/internal/backup/compact"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/purge"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/keep"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/upload"
+	"github.com/sextantdisk/sextant/s3sync/view"
+)
+
+// patience is how long a task repeats a request that the store fails.
+const patience = time.Minute
+
+// ErrNotBackedUp matches the errors for a cluster without a backup, and for a volume that is left out of it.
+var ErrNotBackedUp = errors.New("not backed up")
+
+// notBackedUpError matches ErrNotBackedUp.
+type notBackedUpError struct{ error }
+
+func (e notBackedUpError) Unwrap() []error { return []error{e.error, ErrNotBackedUp} }
+
+// usablePlan returns the plan, or why this process cannot use its store.
+func (a *Agent) usablePlan() (upload.Plan, error) {
+	p, err := a.plan()
+	switch {
+	case err != nil:
+		return p, err
+	case p.Unable != nil:
+		return p, p.Unable
+	case p.Store == nil:
+		return p, notBackedUpError{block.Errorf(block.Invalid, "the cluster has no backup: 'sextant cluster set backup=…' begins one")}
+	}
+	return p, nil
+}
+
+func (a *Agent) patient(s objstore.Store) objstore.Store {
+	return objstore.Patient(s, a.clock, patience, nil)
+}
+
+func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, volumes Volumes) error {
+	p, err := a.usablePlan()
+	if errors.Is(err, ErrNotBackedUp) || err == nil && !owner.Uses(c, p.Store) {
+		return block.Errorf(block.Stale, "the backup store has changed")
+	}
+	if err != nil {
+		return err
+	}
+	s := a.patient(p.Store)
+	switch t.Kind {
+	case record.TaskClaim:
+		_, err = a.claim(ctx, s, c)
+	case record.TaskToken:
+		_, err = a.gate.Round(ctx, s)
+	case record.TaskPublish:
+		err = a.publish(ctx, s, c)
+	case record.TaskSurvey:
+		err = a.survey(ctx, s, c)
+	case record.TaskCheck:
+		err = a.check(ctx, s, t, c)
+	case record.TaskRepair:
+		err = a.uploads.Repair(ctx, t.Volume)
+	case record.TaskUpload:
+		err = a.uploadTask(ctx, s, t, volumes)
+	case record.TaskCompact:
+		env := compact.Env{Records: a.records, Confirm: a.gate.Confirm, Store: s, Bulk: a.bulk, Waits: p.Waits, Logger: a.log}
+		env.SpareKeep = func() keep.Policy { return p.Keep }
+		err = compact.Detached(ctx, env, t.Volume, record.Writer(max(1, a.cfg.Uplink.Rand())))
+	case record.TaskDelete:
+		publish := func(ctx context.Context) error { return catalog.Publish(ctx, a.records, s, c.Generation) }
+		if _, err = purge.Backup(ctx, purge.Env{Records: a.records, Gate: a.gate, Store: s, Publish: publish}, t.Volume, record.Automatic); err == nil {
+			a.log.Info("deleted the backup of a volume", "volume", t.Name, "id", t.Volume)
+		}
+	default:
+		err = unableError{block.Errorf(block.Version, "this gateway does not know tasks of kind %d; upgrade it", t.Kind)}
+	}
+	return err
+}
+
+// publish writes the changed records and the catalog. During a conflict the leader assigns it only if
+// the cluster is to keep publishing (K30).
+func (a *Agent) publish(ctx context.Context, s objstore.Store, c record.Cluster) error {
+	if c.Ownership != record.Conflict {
+		if _, err := a.gate.Confirm(ctx, s); err != nil {
+			return err
+		}
+	}
+	return catalog.Publish(ctx, a.records, s, c.Generation)
+}
+
+// survey reports the volumes that have objects in the store, so that unknown backups are adopted (K37).
+// It also replaces a catalog that is missing or damaged.
+func (a *Agent) survey(ctx context.Context, s objstore.Store, c record.Cluster) error {
+	if _, err := a.gate.Confirm(ctx, s); err != nil {
+		return err
+	}
+	records, err := a.records.Records(ctx)
+	if err != nil {
+		return err
+	}
+	known := make(map[block.VolumeID]bool, len(records))
+	for i := range records {
+		known[records[i].Volume] = true
+	}
+	dirs, err := objstore.Dirs(ctx, s, c.ID.String()+"/")
+	if err != nil {
+		return err
+	}
+	var unknown []block.VolumeID
+	for _, dir := range dirs {
+		id, err := block.ParseVolumeID(dir)
+		if err != nil || id == (block.VolumeID{}) || known[id] {
+			continue
+		}
+		// Some servers list the empty directory of a deleted backup.
+		objects, err := objstore.First(ctx, s, pack.Root(c.ID, id), "", 1)
+		if err != nil {
+			return err
+		}
+		if len(objects) > 0 {
+			unknown = append(unknown, id)
+		}
+	}
+	if err := a.records.Found(ctx, c.Generation, unknown); err != nil || !c.Adopted || c.Published == 0 {
+		return err
+	}
+	stored, err := catalog.Read(ctx, s, c.ID)
+	if view.Unreadable(err) || err == nil && (stored.Fallback != nil || stored.Revision < c.Published) {
+		return catalog.Publish(ctx, a.records, s, c.Generation)
+	}
+	return err
+}
+
+// check is the daily check, the content check and the adoption of one volume's backup (K38).
+func (a *Agent) check(ctx context.Context, s objstore.Store, t record.Task, c record.Cluster) error {
+	r, _, err := a.records.Record(ctx, t.Volume)
+	if errors.Is(err, block.NotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if r.OwesAdoption() {
+		if _, err := a.gate.Confirm(ctx, s); err != nil {
+			return err
+		}
+	}
+	if r.OriginElsewhere {
+		if err := a.moveOrigin(ctx, s, &r); err != nil {
+			return err
+		}
+	}
+	// Reading all data can take hours. It must not delay an adoption, or hold slots while it waits.
+	content := t.Content && !r.OwesAdoption()
+	if content {
+		select {
+		case a.tasks.contentChecks <- struct{}{}:
+			defer func() { <-a.tasks.contentChecks }()
+		default:
+			if content = false; c.Now.Sub(r.CheckedAt) < c.Day()/2 {
+				return nil
+			}
+		}
+	}
+	after, err := a.checker.Volume(ctx, s, t.Volume, content)
+	if err == nil && after.DamageCount > r.DamageCount {
+		a.log.Error("the backup is damaged; 'sextant status' shows what is affected and whether it is repaired", "volume", t.Name)
+	}
+	return err
+}
+
+// moveOrigin commits the present store as that of a volume's origin, if it has the origin's restore
+// point. Otherwise status keeps saying that the old store is needed.
+func (a *Agent) moveOrigin(ctx context.Context, s objstore.Store, r *record.Record) error {
+	v, err := a.cfg.Metadata.Volume(ctx, r.Volume.String())
+	if errors.Is(err, block.NotFound) || err == nil && v.Origin == nil {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if there, err := a.checker.HasOrigin(ctx, s, *v.Origin); !there {
+		return err
+	}
+	return a.records.MoveOrigin(ctx, r.Generation, r.Volume, s.String())
+}

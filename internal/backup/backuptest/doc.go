@@ -1,0 +1,4 @@
+// Package backuptest runs a real metadata leader and a store in memory, for tests of the backup.
+//
+// Use it inside a testing/synctest bubble, so that waits of minutes or months take no time.
+package backuptest
