@@ -16,7 +16,9 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/upload"
+	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume"
 )
 
@@ -58,7 +60,8 @@ type Config struct {
 
 	Clock  clock.Clock
 	Logger *slog.Logger
-	// Uplink configures the uploader. The agent sets its Records, Cluster and Bulk, and draws from its Rand.
+	// Uplink configures the uploader. The agent draws from its Rand, and sets
+	// its Records, Cluster, Bulk and Damaged.
 	Uplink uplink.Options
 	// PollEvery is the interval between polls. The default is 2 seconds.
 	PollEvery time.Duration
@@ -108,6 +111,9 @@ func New(cfg Config) *Agent {
 	a.origins.init()
 	a.health.init()
 	cfg.Uplink.Records, cfg.Uplink.Cluster, cfg.Uplink.Bulk = a.records, link{a}, a.bulk
+	cfg.Uplink.Damaged = func(ctx context.Context, s objstore.Store, faults []view.Fault) error {
+		return check.Report(ctx, a.records, s, faults)
+	}
 	a.archive = upload.New(upload.Config{Plan: a.plan, Clock: a.clock, Logger: a.log, Uplink: cfg.Uplink})
 	a.uploads = a.archive.Control()
 	a.polling.init()
