@@ -37,7 +37,7 @@ var nouns = []string{
 }
 
 // testKit may be imported by the tests of every package.
-var testKit = []string{"internal/ports", "internal/testutil", "internal/vfs", "internal/vfs/memfs", "internal/vfs/faultfs", "internal/vfs/vfstest"}
+var testKit = []string{"internal/backup/backuptest", "internal/ports", "internal/testutil", "internal/vfs", "internal/vfs/memfs", "internal/vfs/faultfs", "internal/vfs/vfstest"}
 
 // testLibraries are modules that only tests may import.
 var testLibraries = []string{
@@ -247,14 +247,19 @@ var table = map[string]place{
 	// Level 3: running it.
 	"internal/backup/owner": {level: 2, may: append([]string{"internal/backup/client", "internal/backup/record", "s3sync/objstore", "s3sync/pack"}, nouns...), noFiles: true, noClock: true,
 		why: "gateways and commands confirm the store's ownership in the same way"},
-	"internal/backup/check": {level: 2, may: append([]string{"internal/backup/client", "internal/backup/owner", "internal/backup/record", "metadata", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...), noFiles: true, noClock: true,
+	"internal/backup/check": {level: 2, may: append([]string{"internal/backup/catalog", "internal/backup/client", "internal/backup/owner", "internal/backup/record", "metadata", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...), noFiles: true, noClock: true,
 		why: "the daily check and every other reader report faults by the same rule"},
 	"internal/backup/purge": {level: 2, may: append([]string{"internal/backup/client", "internal/backup/owner", "internal/backup/record", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...),
 		third: []string{syncPath}, noFiles: true, noClock: true,
 		why: "a gateway finishes the deletion that a command began"},
-	"internal/backup/agent": {level: 3, may: append([]string{"metadata", "metadata/setting", "s3sync/keep", "s3sync/objstore", "s3sync/objstore/dir", "s3sync/pack", "s3sync/upload", "s3sync/view"}, nouns...),
+	"internal/backup/agent": {level: 3, may: append([]string{"internal/backup/bulk", "internal/backup/catalog", "internal/backup/check", "internal/backup/client", "internal/backup/compact", "internal/backup/owner",
+		"internal/backup/purge", "internal/backup/record", "internal/backup/uplink", "s3sync/origin", "volume",
+		"metadata", "metadata/setting", "s3sync/keep", "s3sync/objstore", "s3sync/objstore/dir", "s3sync/pack", "s3sync/upload", "s3sync/view"}, nouns...),
 		third: []string{unixPath}, noClock: true,
 		why: "a gateway's backup work reaches volumes, stores and time through interfaces, so the model test can run it"},
+	"internal/backup/backuptest": {level: 3, may: append([]string{"internal/backup/client", "internal/backup/owner", "internal/backup/record", "metadata", "metadata/metadatapb", "metadata/raftnode", "metadata/state",
+		"s3sync/objstore", "s3sync/objstore/memstore", "s3sync/pack", "s3sync/view"}, nouns...),
+		why: "tests of the backup run against the real leader"},
 	"metadata/raftnode": {level: 3, may: append([]string{"internal/backup/backuppb", "internal/backup/ledger", "internal/backup/record", "internal/tunnel", "internal/descriptors", "internal/secret", "internal/takeover", "internal/trust", "internal/vfs", "metadata", "metadata/access", "metadata/metadatapb", "metadata/setting", "metadata/state", "metadata/placement", "metadata/advice", "metadata/upkeep", "metadata/steward"}, nouns...),
 		third: []string{"github.com/hashicorp/raft", "github.com/hashicorp/raft-boltdb/v2", "go.etcd.io/bbolt",
 			"github.com/hashicorp/go-hclog", "github.com/hashicorp/go-metrics", grpcPath, protobufPath, genprotoPath, zstdPath, uuidPath, syncPath, "golang.org/x/net/netutil"},
