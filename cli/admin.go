@@ -164,6 +164,8 @@ type volumeJSON struct {
 	VerifyReads bool `json:"verify_reads"`
 	// MadeFrom is what the volume was made from, while somebody needs that; null: nothing, or no more.
 	MadeFrom *madeFromJSON `json:"made_from"`
+	// BackupStatus is null if the volume is not backed up, or the cluster is below level 7.
+	BackupStatus *backupStatusJSON `json:"backup_status"`
 }
 
 // allowedJSON is a client on a volume's list.
@@ -214,7 +216,7 @@ func toVolumeJSON(v metadata.Volume) volumeJSON {
 		Epoch: uint32(v.Epoch), State: v.State.String(), Gateway: gateway, PGs: v.PGs,
 		Created: v.Created.UTC().Format(time.RFC3339), Deleting: v.Deleting, Trash: v.Trash.Seconds(), Backup: !v.Unsaved, MaxSize: uint64(v.MaxSize),
 		IOPS: v.Limits.IOPS, Bandwidth: uint64(v.Limits.Bandwidth), Owner: string(v.Owner), MadeFrom: toMadeFromJSON(v.Origin), Clients: toAllowedJSON(v.Access),
-		EncryptedFor: encryptedFor(v.Keys), VerifyReads: v.Keys != nil && v.Keys.VerifyReads,
+		EncryptedFor: encryptedFor(v.Keys), VerifyReads: v.Keys != nil && v.Keys.VerifyReads, BackupStatus: toBackupStatusJSON(v.Backup),
 	}
 }
 
@@ -410,6 +412,7 @@ func showVolume(c *cli.Context, v metadata.Volume) error {
 		if v.Unsaved {
 			row(w, "backup", "off")
 		}
+		backupStatusRows(w, j.BackupStatus)
 		if o := v.Origin; o.Needed() {
 			row(w, "made from", fmt.Sprintf("volume %s as it was at %s; it takes its data over from its first use on", o.Name, times.Format(o.Time)))
 		}

@@ -35,12 +35,22 @@ var (
 	withoutGateway = newSeries(prometheus.GaugeValue, "volumes_without_gateway", "Volumes whose gateway is gone without a goodbye while clients used them; shown by the member that serves.")
 )
 
+// What the cluster has recorded of its backup.
+var (
+	backupProblems   = newSeries(prometheus.GaugeValue, "backup_problems", "Problems that 'sextant status' reports about the backup; shown by the member that serves.")
+	backupVolumes    = newSeries(prometheus.GaugeValue, "backup_volumes", "Volumes by the state of their backup: complete, running, pending, unchecked, damaged, stopped; shown by the member that serves.", "state")
+	backupRestorable = newSeries(prometheus.GaugeValue, "backup_restorable_timestamp_seconds", "Time of a volume's newest restore point, or 0; shown by the member that serves.", "volume")
+	backupChecked    = newSeries(prometheus.GaugeValue, "backup_checked_timestamp_seconds", "When a volume's backup was last checked, or 0; shown by the member that serves.", "volume")
+	backupVerified   = newSeries(prometheus.GaugeValue, "backup_verified_timestamp_seconds", "When all data of a volume's backup was last read, or 0; shown by the member that serves.", "volume")
+)
+
 // metadataMetrics shows a member of the metadata service.
 func metadataMetrics(m metrics, n *raftnode.Node) {
 	m.MustRegister(collector{
 		all: []series{
 			metadataLeader, metadataServing, metadataCommit, metadataApplied, metadataVoters, metadataAway, metadataWrite, metadataNodes, metadataUp,
 			metadataVolumes, metadataUsed, metadataGroups, nodeUp, memberUp, gatewayUp, problemCount, volumeReserve, volumeZone, copiesLacking, repairLeft, withoutGateway,
+			backupProblems, backupVolumes, backupRestorable, backupChecked, backupVerified,
 		},
 		read: func(ch chan<- prometheus.Metric) { readMetadata(ch, n.Stats()) },
 	})
@@ -93,6 +103,26 @@ func readMetadata(ch chan<- prometheus.Metric, st raftnode.Stats) {
 	metadataGroups.emit(ch, float64(groups))
 	if st.Overview != nil {
 		readOverview(ch, st.Overview)
+		readBackups(ch, st.Volumes)
+	}
+}
+
+// readBackups shows the backups of the volumes that are not deleted.
+func readBackups(ch chan<- prometheus.Metric, volumes []metadata.Volume) {
+	states := map[metadata.BackupState]int{
+		metadata.BackupComplete: 0, metadata.BackupRunning: 0, metadata.BackupPending: 0,
+		metadata.BackupUnchecked: 0, metadata.BackupDamaged: 0, metadata.BackupStopped: 0,
+	}
+	for i := range volumes {
+		if v := &volumes[i]; v.Backup != nil && !v.Deleting {
+			states[v.Backup.State]++
+			backupRestorable.emit(ch, float64(max(0, v.Backup.Restorable.Unix())), v.Name)
+			backupChecked.emit(ch, float64(max(0, v.Backup.Checked.Unix())), v.Name)
+			backupVerified.emit(ch, float64(max(0, v.Backup.Verified.Unix())), v.Name)
+		}
+	}
+	for state, n := range states {
+		backupVolumes.emit(ch, float64(n), string(state))
 	}
 }
 
@@ -122,6 +152,7 @@ func readOverview(ch chan<- prometheus.Metric, o *raftnode.Overview) {
 	copiesLacking.emit(ch, float64(o.Lacking))
 	repairLeft.emit(ch, float64(o.RepairLeft))
 	withoutGateway.emit(ch, float64(o.GatewaysGone))
+	backupProblems.emit(ch, float64(o.BackupProblems))
 	problemCount.emit(ch, float64(o.Problems), "false")
 	problemCount.emit(ch, float64(o.Severe), "true")
 }

@@ -294,6 +294,7 @@ func statusTable(w *tabwriter.Writer, st metadata.Status, j statusJSON) {
 	for i, v := range j.Volumes {
 		row(w, v.Name, st.Volumes[i].Volume.Geometry.Size, v.shownState(), v.Epoch, v.PGs, v.shownUse(), v.Gateway)
 	}
+	backupStatusTable(w, j.Volumes)
 	if len(j.Changes) > 0 {
 		row(w)
 		row(w, "VOLUME", "GROUP", "LEAVES", "JOINS", "HYDRATED")

@@ -112,6 +112,7 @@ var templates = parse()
 func parse() map[string]*template.Template {
 	layout := template.Must(template.New("layout.html").Funcs(template.FuncMap{
 		"icon": icon, "size": size, "count": number, "counted": counted, "lasts": lasts, "short": short, "when": when, "stamp": stamp, "zone": zoneName,
+		"second": second,
 	}).ParseFS(html, "html/layout.html"))
 	all := make(map[string]*template.Template)
 	for _, name := range []string{"overview", "problems", "volumes", "volume", "nodes", "node", "repairs", "restore", "events", "waiting", "missing"} {
@@ -128,6 +129,11 @@ func icon(m mood) template.HTML {
 // when is a time for people. It is sent in UTC, and the script shows the local one (V11).
 func when(t time.Time) template.HTML {
 	return template.HTML(`<time datetime="` + stamp(t) + `">` + t.UTC().Format("2 Jan 15:04") + `</time>`) //nolint:gosec // digits and names of months
+}
+
+// second is when, with the second.
+func second(t time.Time) template.HTML {
+	return template.HTML(`<time datetime="` + stamp(t) + `" data-form="second">` + t.UTC().Format("2 Jan 15:04:05") + `</time>`) //nolint:gosec // digits and names of months
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -28,7 +28,16 @@ type volume struct {
 	// Saved is how its backup does; empty: nothing is known of one.
 	Saved string
 	Late  bool
-	Map   heat
+	// Faulty means that the store may lack something for another reason than being late.
+	Faulty bool
+	Map    heat
+}
+
+// backupWords has the text for the states of a backup that are not shown by their name.
+var backupWords = map[metadata.BackupState]string{
+	metadata.BackupComplete:  "up to date",
+	metadata.BackupPending:   "waiting for an upload",
+	metadata.BackupUnchecked: "waiting for a check",
 }
 
 func (k *view) volumeOf(vs *metadata.VolumeStatus) volume {
@@ -46,6 +55,13 @@ func (k *view) volumeOf(vs *metadata.VolumeStatus) volume {
 		} else {
 			v.Saved = "up to date"
 		}
+	}
+	// An attached volume's gateway knows best how far behind it is. The record knows the rest.
+	if b := v.Backup; b != nil && !v.Late && (b.State != metadata.BackupRunning || v.Saved == "") {
+		v.Saved = cmp.Or(backupWords[b.State], string(b.State))
+		v.Faulty = b.State != metadata.BackupComplete && b.State != metadata.BackupRunning
+	}
+	if v.Saved != "" {
 		v.Saved = k.was(v.Saved)
 	}
 	return v

@@ -119,6 +119,17 @@ groups:
           todo: "`sextant status` tells why. Writes go on, and the backup goes on by itself when that is mended; `sextant backup check`, on the gateway's machine, tries the store."
           runbook_url: https://github.com/sextantdisk/sextant/blob/main/docs/BACKUP.md#continuous-backup
 
+      - alert: SextantBackupProblem
+        expr: |
+          max(sextant_backup_problems) > 0
+          unless on () ALERTS{alertname="SextantBackupLate"}
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup may lack data, is damaged, or has stopped"
+          todo: "`sextant status` names the volumes, the cause and what to do."
+          runbook_url: https://github.com/sextantdisk/sextant/blob/main/docs/TROUBLESHOOTING.md#backup-problems
+
       # `sextant status` tells of more than these alerts do.
       - alert: SextantSevereProblem
         expr: |

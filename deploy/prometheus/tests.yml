@@ -219,6 +219,17 @@ tests:
         eval_time: 25m
         exp_samples: [{labels: 'ALERTS{alertname="SextantBackupLate",alertstate="firing",severity="warning"}', value: 1}]
 
+  - name: a detached volume's last writes are never uploaded
+    interval: 1m
+    input_series:
+      - {series: 'sextant_metadata_serving{instance="m1"}', values: '1x60'}
+      - {series: 'sextant_backup_problems{instance="m1"}', values: '0x4 1x55'}
+    alert_rule_test: [{alertname: SextantBackupProblem, eval_time: 20m}]
+    promql_expr_test:
+      - <<: *firing
+        eval_time: 30m
+        exp_samples: [{labels: 'ALERTS{alertname="SextantBackupProblem",alertstate="firing",severity="warning"}', value: 1}]
+
   - name: the store was away for ten minutes
     interval: 1m
     input_series:

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/sextantdisk/sextant/internal/backup/backuppb"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/trust"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
@@ -85,6 +86,27 @@ func TestC7WhoMayWhat(t *testing.T) {
 	} {
 		if err := Check(c.who, c.method, c.req); (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%v calls %s: %v", c.who, c.method, err)
+		}
+	}
+}
+
+func TestC7WhoMayUseTheBackupRecords(t *testing.T) {
+	for call, want := range map[string][]trust.Role{
+		backuppb.Backups_Poll_FullMethodName:       {trust.Admin, trust.Gateway},
+		backuppb.Backups_Get_FullMethodName:        {trust.Admin, trust.Gateway, trust.Viewer},
+		backuppb.Backups_Change_FullMethodName:     {trust.Admin, trust.Gateway},
+		backuppb.Backups_Administer_FullMethodName: {trust.Admin},
+	} {
+		for _, role := range []trust.Role{trust.Admin, trust.Gateway, trust.Viewer, trust.Segment, trust.Metadata, trust.Client} {
+			if err := Check(trust.Name{Role: role, ID: "x"}, call, nil); (err == nil) != slices.Contains(want, role) {
+				t.Errorf("%s calls %s: %v", role, call, err)
+			}
+		}
+	}
+	who := trust.Name{Role: trust.Gateway, ID: "g1"}
+	for id, may := range map[string]bool{"g1-3f2a": true, "g2-3f2a": false} {
+		if err := Check(who, backuppb.Backups_Poll_FullMethodName, &backuppb.PollRequest{Gateway: id}); (err == nil) != may {
+			t.Errorf("%v polls as %s: %v", who, id, err)
 		}
 	}
 }

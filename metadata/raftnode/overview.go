@@ -12,6 +12,7 @@ import (
 // Overview is the whole cluster in a few figures, for metrics. Nodes in maintenance count as if they were there.
 type Overview struct {
 	Problems, Severe int // that `sextant status` tells of; what comes of maintenance is left out
+	BackupProblems   int // those of them that concern the backup as a whole
 	GatewaysGone     int // volumes that clients may miss
 	Gateways         []metadata.Gateway
 	// RepairLeft is an estimate of what is still to be copied.
@@ -25,6 +26,9 @@ type Overview struct {
 func (k *knowledge) overview(st *metadata.Status) *Overview {
 	o := &Overview{Gateways: st.Gateways, RepairLeft: repairLeft(st), Standing: make(map[string]metadata.Standing, len(st.Volumes))}
 	for _, p := range st.Problems {
+		if p.Subject == "backup" {
+			o.BackupProblems++
+		}
 		switch {
 		case p.Planned:
 		case p.Severe:

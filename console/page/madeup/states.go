@@ -61,6 +61,7 @@ func volume(n int, name string, size, used block.ByteCount, gateway metadata.Gat
 		Volume: metadata.Volume{
 			ID: id[block.VolumeID](n), Name: name, Geometry: block.Geometry{Size: size, PGSize: block.DefaultPGSize}, Quorum: metadata.DefaultQuorum,
 			Epoch: 7, Gateway: gateway, Description: "<b>rack 7</b>", State: metadata.Open, Created: now.Add(-400 * time.Hour), PGs: int(used / block.DefaultPGSize), Leased: gateway != "", Used: &used,
+			Backup: &metadata.VolumeBackup{State: metadata.BackupRunning, Restorable: now.Add(-4 * time.Second), Checked: now.Add(-7 * time.Hour)},
 		},
 		Standing: &metadata.Standing{Reserve: 2},
 		Counters: map[string]uint64{metadata.CounterBackupLate: 4, metadata.CounterBackupBehind: 0},
@@ -195,6 +196,8 @@ func gone() *page.Known {
 	archive.Standing = &metadata.Standing{Reserve: 1, AfterZone: -1, Lacking: 12000}
 	archive.Volume.Name = "archive-of-all-that-was-ever-written-in-berlin-and-in-hamburg-1"
 	db.Counters[metadata.CounterBackupLate] = 14 * 60
+	db.Volume.Backup.Restorable = now.Add(-14 * time.Minute)
+	archive.Volume.Backup.State, archive.Volume.Backup.Verified = metadata.BackupDamaged, now.Add(-7*time.Hour)
 	k.Status.Problems = append(k.Status.Problems, metadata.Problem{
 		Subject: "backup", What: "gateway g2 cannot store backups: s3://disks/berlin: 403 Forbidden: AccessDenied; what was written last may be missing of db-main", Aside: true,
 		Do: "writes go on; mend that, and the backup goes on by itself (variables such as AWS_… need a new start of the gateway); 'sextant backup check' there tells whether the store will do",

@@ -101,7 +101,7 @@ func (s *Scheduler) Health(env *Env) (problems, warnings []metadata.Problem) {
 	for _, id := range slices.Concat(l.existing.sorted(), l.troubled.sorted()) {
 		e := l.entries[id]
 		if e.OriginElsewhere && e.lazy() {
-			r.add(finding{true, "a former backup store is still needed by %s", "keep that store until 'sextant volume show VOLUME' no longer says that it reads from it, or copy its objects to the present store"}, e, e.volume.Origin.Store)
+			r.add(finding{true, "a former backup store is still needed by %s", "copy its objects to the present store; or keep it until the volume has all its data, which it fetches while it is attached"}, e, e.volume.Origin.Store)
 		}
 		if l.settings.Address != "" {
 			s.historyHealth(env, e, r)

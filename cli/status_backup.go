@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"slices"
+	"text/tabwriter"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/times"
+	"github.com/sextantdisk/sextant/metadata"
+)
+
+// backupStatusJSON is what the cluster has recorded of a volume's backup. A time is null if there is none.
+type backupStatusJSON struct {
+	State      string     `json:"state"`
+	Restorable *time.Time `json:"restorable"` // the newest restore point
+	Checked    *time.Time `json:"checked"`    // its objects were last compared with the record
+	Verified   *time.Time `json:"verified"`   // all its data was last read
+}
+
+func toBackupStatusJSON(b *metadata.VolumeBackup) *backupStatusJSON {
+	if b == nil {
+		return nil
+	}
+	optional := func(t time.Time) *time.Time {
+		if t.IsZero() {
+			return nil
+		}
+		return &t
+	}
+	return &backupStatusJSON{State: string(b.State), Restorable: optional(b.Restorable), Checked: optional(b.Checked), Verified: optional(b.Verified)}
+}
+
+// timeOr formats t, or returns none if there is no time.
+func timeOr(t *time.Time, format func(time.Time) string, none string) string {
+	if t == nil {
+		return none
+	}
+	return format(*t)
+}
+
+// backupStatusTable lists the volumes that are backed up, if there are any.
+func backupStatusTable(w *tabwriter.Writer, volumes []volumeJSON) {
+	if !slices.ContainsFunc(volumes, func(v volumeJSON) bool { return v.BackupStatus != nil }) {
+		return
+	}
+	row(w)
+	row(w, "VOLUME", "BACKUP", "NEWEST RESTORE POINT", "CHECKED", "VERIFIED")
+	for i := range volumes {
+		if b := volumes[i].BackupStatus; b != nil {
+			row(w, volumes[i].Name, b.State, timeOr(b.Restorable, times.Column, "-"), timeOr(b.Checked, times.Column, "-"), timeOr(b.Verified, times.Column, "-"))
+		}
+	}
+}
+
+// backupStatusRows adds a volume's backup to "volume show".
+func backupStatusRows(w *tabwriter.Writer, b *backupStatusJSON) {
+	if b == nil {
+		return
+	}
+	row(w, "backup", b.State)
+	row(w, "newest restore point", timeOr(b.Restorable, times.Format, "none"))
+	row(w, "backup checked", timeOr(b.Checked, times.Format, "not yet"))
+	row(w, "backup verified", timeOr(b.Verified, times.Format, "never"))
+}
