@@ -60,7 +60,7 @@ func (s *State) BeginAnew(at Index, lost []block.NodeID) {
 		v.gateway, v.description = "", ""
 		v.version++
 	}
-	s.recoverLedger()
+	s.restartLedger()
 }
 
 // place is a group of a volume.

@@ -52,12 +52,25 @@ func (s *State) handOverVolumes() {
 	}
 }
 
-// recoverLedger follows BeginAnew.
+// recoverLedger follows TakeBack: the records are older than the store, or missing.
 func (s *State) recoverLedger() {
 	if s.prepareLedger(nil); s.ledger != nil {
 		s.handOverVolumes()
 		s.ledger.Recover()
 	}
+}
+
+// restartLedger follows BeginAnew, which has closed every volume and raised its epoch.
+func (s *State) restartLedger() {
+	if s.ledger == nil {
+		return
+	}
+	for _, v := range s.volumes.sorted() {
+		if !v.deleting {
+			s.volumes.record(v)
+		}
+	}
+	s.ledger.Restart()
 }
 
 // updateLedger passes on the volumes that a command may have changed. news are among them.

@@ -75,6 +75,7 @@ func (s *State) TakeBack(c *Census) (left []block.VolumeID, others []Namesake, e
 		}
 	}
 	s.recount()
+	s.recoverLedger()
 	return slices.Compact(left), others, nil
 }
 

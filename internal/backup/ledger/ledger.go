@@ -254,6 +254,13 @@ func (l *Ledger) nextGeneration() {
 	}
 }
 
+// Restart is called when a member continues alone. The last commands of the others may be lost, so
+// the store is checked again, and later revisions stay above any that they published.
+func (l *Ledger) Restart() {
+	l.revision += claimMargin
+	l.nextGeneration()
+}
+
 // Recover is called after --accept-older. The store may be ahead of every record, and the settings
 // may be older than the store's, so nothing is written until an operator sets backup= (K30).
 func (l *Ledger) Recover() {

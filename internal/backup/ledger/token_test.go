@@ -8,6 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata/setting"
+	"github.com/sextantdisk/sextant/metadata/state"
 )
 
 func TestK30CopyStopsBeforeItsFirstWrite(t *testing.T) {
@@ -122,6 +123,12 @@ func TestK30TokensFollowTheWork(t *testing.T) {
 func TestK30RecoveredMetadataStopsTheBackupUntilItIsSet(t *testing.T) {
 	w := newWorld(t)
 	w.backedUp(1)
+	w.s.BeginAnew(500, nil) // with the newest folder, nothing was lost
+	if c := w.cluster(); c.Ownership != record.Owned || !w.check(1).Final {
+		t.Fatalf("after --alone: %+v", c)
+	}
+	_, _, err := w.s.TakeBack(state.NewCensus(nil))
+	w.must(err)
 	w.s.BeginAnew(1000, nil)
 	w.elect()
 	env := w.env()
