@@ -147,7 +147,7 @@ func addHolder(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		return err
 	}
 	v, err := encrypted(ctx, c, m)
-	if id, wrong := block.ParseVolumeID(c.Args().First()); wrong == nil && errors.Is(err, block.NotFound) && hasBackup(ctx, m) {
+	if id, wrong := block.ParseVolumeID(c.Args().First()); wrong == nil && (v.Gone() || errors.Is(err, block.NotFound)) && hasBackup(ctx, m) {
 		return addHolderToBackup(ctx, c, m, id)
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -167,7 +168,7 @@ func NewRecord(x *record.Changed) *Record {
 		Created: v.Created.UTC(),
 	}
 	if x.Record.State != record.Live {
-		r.Deleted, r.DeletedAt = true, x.Record.DeletedAt.UTC()
+		r.Deleted, r.DeletedAt = true, cmp.Or(x.Record.TrashedAt, x.Record.DeletedAt).UTC()
 	}
 	for _, p := range x.Record.PastNames {
 		r.PastNames = append(r.PastNames, PastName{p.Name, p.Until.UTC()})

@@ -294,23 +294,37 @@ func (r *clusterRestore) point(ctx context.Context, v *catalog.Volume, j *Cluste
 		}
 	}
 	p, err := r.PointAt(ctx, b, Ref{Volume: v.ID.String(), Time: r.past})
-	if err != nil && (p.Moment.Number == 0 || !errors.Is(err, block.Corrupt)) {
-		return p, err
-	}
-	at := p.Time()
-	j.At = &at
-	switch {
-	case err == nil:
+	if errors.Is(err, block.Corrupt) {
+		if p, j.Lost = r.beforeLoss(ctx, b); j.Lost != "" {
+			err = nil
+		}
+	} else if err == nil {
 		j.Lost, err = r.missingHead(v, p)
-		return p, err
-	case !r.past.IsZero() && p.History.LostAfter(p.Moment, r.past):
-		j.Lost = "all that was written up to its next restore point"
-	case p.History.Lost().Err != nil:
-		j.Lost = string(p.History.Lost().Key)
-	default:
-		return p, err
 	}
-	return p, nil
+	if err == nil {
+		at := p.Time()
+		j.At = &at
+	}
+	return p, err
+}
+
+// beforeLoss returns the last restore point before writes that the store has lost, and what it lacks.
+// 'volume restore' refuses such a time, but after a disaster an older state is better than no volume.
+// lost is empty if there is no such point.
+func (r *clusterRestore) beforeLoss(ctx context.Context, b Backup) (p Point, lost string) {
+	last, err := b.History.Last()
+	p = Point{Backup: b, Moment: last}
+	if err == nil && !r.past.IsZero() {
+		p.Moment, err = r.lookup(ctx, b, r.past)
+	}
+	switch {
+	case err != nil:
+	case p.Moment.Number == last.Number && b.History.Lost().Err != nil:
+		lost = string(b.History.Lost().Key)
+	case !r.past.IsZero() && b.History.LostAfter(p.Moment, r.past):
+		lost = "all that was written up to its next restore point"
+	}
+	return p, lost
 }
 
 // missingHead says what is wrong if the history does not contain the catalog's head: its last packs are

@@ -266,8 +266,14 @@ func TestK40RestoreClusterReportsEachFault(t *testing.T) {
 		want, message string
 		closed        bool // volume v admits no clients
 	}{
-		"archived pack":    {func(l *lostCluster) { l.store.SetArchived(l.newest(1, "log/"), true) }, "good=2.1", "volume v was not restored", false},
-		"last pack lost":   {func(l *lostCluster) { l.lose(l.newest(1, "log/")) }, "good=2.1 v=1.1", "the store lacks restore point 2", false},
+		"archived pack":  {func(l *lostCluster) { l.store.SetArchived(l.newest(1, "log/"), true) }, "good=2.1", "volume v was not restored", false},
+		"last pack lost": {func(l *lostCluster) { l.lose(l.newest(1, "log/")) }, "good=2.1 v=1.1", "the store lacks restore point 2", false},
+		"pack lost before the next epoch": {func(l *lostCluster) {
+			w, lost := l.volumes[0].packs, l.newest(1, "log/")
+			w.reopen()
+			w.write(second(3))
+			l.lose(lost)
+		}, "good=2.1 v=1.1", "the store lacks " + pack.Root(clusterA, block.VolumeID{1}) + "log/", false},
 		"record damaged":   {func(l *lostCluster) { l.truncate(l.newest(1, "record/")) }, both, "admits no clients", true},
 		"record lost":      {func(l *lostCluster) { l.lose(l.newest(1, "record/")) }, both, "admits no clients", true},
 		"access list lost": {func(l *lostCluster) { l.lose(l.newest(1, "access/")) }, both, "access list is missing", true},

@@ -149,7 +149,7 @@ func (c *Client) Spec(ctx context.Context, name string, from Backup, at pack.Mom
 		}
 		from.description.apply(&spec)
 	}
-	keys, gone := from.description.newestKeys(stored), !known || source.Deleting
+	keys, gone := newerKeys(source.Keys, from.description.newestKeys(stored)), !known || source.Deleting
 	if !gone {
 		keys = source.Keys
 	}

@@ -144,10 +144,18 @@ func (d *description) apply(spec *metadata.VolumeSpec) {
 
 // newestKeys returns the newer of d's keys and k. Both may be nil.
 func (d *description) newestKeys(k *metadata.Keys) *metadata.Keys {
-	if d != nil && d.keys != nil && (k == nil || d.keys.Revision > k.Revision) {
-		return d.keys
+	if d == nil {
+		return k
 	}
-	return k
+	return newerKeys(d.keys, k)
+}
+
+// newerKeys returns the keys with the higher revision. Both may be nil.
+func newerKeys(a, b *metadata.Keys) *metadata.Keys {
+	if a != nil && (b == nil || a.Revision > b.Revision) {
+		return a
+	}
+	return b
 }
 
 // outdatedError returns the error with which a restore from outdated settings ends, or nil.

@@ -27,7 +27,8 @@ func (c *Client) openEncrypted(ctx context.Context, b Backup) (e encryptedBackup
 	if e.Backup, err = c.Open(ctx, b); err != nil {
 		return e, err
 	}
-	if e.volume, e.present, err = c.clusterVolume(ctx, b.At.ID); e.present || err != nil {
+	v, known, err := c.clusterVolume(ctx, b.At.ID)
+	if e.volume, e.present = v, known && !v.Gone(); e.present || err != nil {
 		return e, err
 	}
 	pending, err := c.unpublished(ctx, b.At.ID)
@@ -35,7 +36,7 @@ func (c *Client) openEncrypted(ctx context.Context, b Backup) (e encryptedBackup
 		return e, err
 	}
 	stored, err := e.Keys(ctx)
-	e.volume = metadata.Volume{ID: b.At.ID, Name: e.Name, Keys: pending.newestKeys(stored)}
+	e.volume = metadata.Volume{ID: b.At.ID, Name: e.Name, Keys: newerKeys(v.Keys, pending.newestKeys(stored))}
 	return e, err
 }
 
