@@ -106,6 +106,7 @@ func (c *Client) exact(b Backup, n pack.MomentNumber, at time.Time, lsn block.LS
 
 // PointAt finds the restore point with the number or at the time that ref names, in an open backup.
 // If the cluster has the volume, it first has the latest writes stored where they matter.
+// If the store has lost the state at that time, it returns the last point before it with a Corrupt error.
 func (c *Client) PointAt(ctx context.Context, b Backup, ref Ref) (Point, error) {
 	if ref.Point != 0 {
 		return c.exact(b, ref.Point, time.Time{}, 0)
@@ -146,7 +147,7 @@ func (c *Client) PointAt(ctx context.Context, b Backup, ref Ref) (Point, error) 
 		err = c.checkGap(p, at)
 	}
 	if err != nil {
-		return Point{}, err
+		return p, err
 	}
 	return c.checkOwn(ctx, p, atEnd)
 }

@@ -35,7 +35,7 @@ func TestTimesBeforeALossResolve(t *testing.T) {
 	testutil.Must(t, w.at.Store.Delete(t.Context(), w.key(pack.Name{Epoch: 1, Number: 3, Writer: 1})))
 	for at, want := range map[int]pack.MomentNumber{10: 1, 19: 1, 20: 2, 21: 0, 45: 0} {
 		p, err := c.Resolve(t.Context(), restore.Ref{Volume: "v", Time: second(at)})
-		if want == 0 && !errors.Is(err, block.Corrupt) || want != 0 && (err != nil || p.Moment.Number != want) {
+		if want == 0 && (!errors.Is(err, block.Corrupt) || p.Moment.Number != 2) || want != 0 && (err != nil || p.Moment.Number != want) {
 			t.Errorf("at second %d: point %d, %v; want %d", at, p.Moment.Number, err, want)
 		}
 	}
