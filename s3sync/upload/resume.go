@@ -286,6 +286,9 @@ func (s *session) install(p *start) error {
 		w.name = p.journal.Follows
 	}
 	s.line.setWrote(w)
+	if p.journal.Follows == (pack.Name{}) && s.tap.Lacks() {
+		p.journal.Lacks = true // a restored volume needs a restore point even if nothing is written
+	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

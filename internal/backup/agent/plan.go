@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -94,16 +95,13 @@ func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.Gatew
 	}
 }
 
-// spareKept is the retention of a store that takes only spare disk space. It shrinks once that is half full.
-const spareKept = time.Hour
-
-// spare bounds what such a store keeps.
+// spare sets the retention of a store that takes only spare disk space. It shrinks once that is half full.
 func spare(p *upload.Plan) {
 	s, ok := p.Store.(*dir.Spare)
 	if !ok {
 		return
 	}
-	p.Spare, p.Keep = true, keep.Policy{All: spareKept}
+	p.Spare, p.Keep = true, keep.Policy{All: record.SpareKeep}
 	limit, used, err := s.Room()
 	if err != nil || limit == 0 {
 		return // the next upload reports the error

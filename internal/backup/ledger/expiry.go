@@ -158,7 +158,7 @@ func (l *Ledger) compacted(e *entry, c *pb.Compacted) (effect Effect, err error)
 }
 
 // expiresAt returns the date at which the last state of a purged volume has expired (K36).
-func (l *Ledger) expiresAt(e *entry) time.Time { return e.DeletedAt.Add(l.settings.Keep.Longest()) }
+func (l *Ledger) expiresAt(e *entry) time.Time { return e.DeletedAt.Add(l.keep().Longest()) }
 
 // mayDelete applies K37 to the first step of a deletion.
 func (l *Ledger) mayDelete(e *entry, why record.Deletion, today time.Time) error {

@@ -155,6 +155,10 @@ func (e *entry) hasGroups() bool { return e.volume != nil && e.volume.PGs > 0 }
 
 func (e *entry) lazy() bool { return e.State != record.Purged && e.volume.Origin.Needed() }
 
+// hasData reports whether the store needs a restore point of the volume. A restored volume has its
+// origin's data before any group is placed.
+func (e *entry) hasData() bool { return e.hasGroups() || e.lazy() }
+
 func (l *Ledger) view(e *entry) record.Record {
 	r := e.Record
 	r.Generation = l.generation
@@ -193,6 +197,14 @@ func (l *Ledger) Date() time.Time { return l.date }
 func (l *Ledger) Ownership() record.Ownership { return l.ownership }
 
 func (l *Ledger) spare() bool { return strings.HasSuffix(l.settings.Address, "?spare") }
+
+// keep returns the retention. That of a spare store does not depend on the settings.
+func (l *Ledger) keep() record.Retention {
+	if l.spare() {
+		return record.Retention{All: record.SpareKeep}
+	}
+	return l.settings.Keep
+}
 
 func (l *Ledger) day() time.Duration { return (&record.Cluster{Spare: l.spare()}).Day() }
 
@@ -268,7 +280,7 @@ func (l *Ledger) Recover() {
 	for _, e := range l.entries {
 		e.Legacy, e.Session, e.Writers, e.Foreign = anyEpoch, record.Session{}, nil, record.Pack{}
 		if e.State != record.Purged {
-			e.Final, e.Opened = !e.hasGroups(), e.volume.Epoch
+			e.Final, e.Opened = !e.hasData(), e.volume.Epoch
 			e.Unproven = !e.Final
 		}
 		l.cancelAutomatic(e)

@@ -90,7 +90,7 @@ func (s *Scheduler) listedLately(env *Env) bool {
 func (s *Scheduler) Cluster(env *Env) record.Cluster {
 	l := env.Ledger
 	return record.Cluster{
-		Active: true, ID: l.cluster, Address: l.settings.Address, Spare: l.spare(), Generation: l.generation, Keep: l.settings.Keep,
+		Active: true, ID: l.cluster, Address: l.settings.Address, Spare: l.spare(), Generation: l.generation, Keep: l.keep(),
 		Now: env.Now, Date: s.date(env), Ownership: l.ownership, Confirmed: l.confirmed, Fresh: l.ownership == record.Owned && s.listedLately(env),
 		Adopted: l.adopted(), Revision: l.revision, Published: l.published,
 	}

@@ -98,6 +98,9 @@ func (l *Ledger) raiseHead(e *entry, h record.Head) {
 	} else if h.Point.Number < e.Head.Point.Number || !h.Point.Matches(e.Head.Point) || h.Point.LSN == 0 {
 		h.Point = e.Head.Point
 	}
+	if e.Opened == 0 && h.Point.Number != 0 && e.Repair().UpTo == 0 { // the first point of an unused restored volume
+		e.Final, e.Unproven = true, false
+	}
 	if h.Pack == e.Head.Pack && h.Digest == 0 {
 		h.Digest = e.Head.Digest
 	}
@@ -114,7 +117,7 @@ func (l *Ledger) adoptHead(e *entry, h record.Head) {
 	// The writers between the two heads are forgotten. Their packs must not look foreign.
 	e.Legacy = max(e.Legacy, e.Head.Pack.Epoch)
 	e.Floor = min(e.Floor, h.Point.Number)
-	if e.hasGroups() {
+	if e.hasData() {
 		e.Final, e.Unproven, e.Incomplete = false, false, true
 	}
 	l.setHead(e, h)

@@ -64,7 +64,8 @@ func (l *Ledger) Inherit(v metadata.Volume, old Inherited) {
 		return
 	}
 	e.Adopted, e.Opened, e.Legacy, e.Epoch = 0, v.Epoch, max(e.Legacy, v.Epoch), max(e.Epoch, v.Epoch)
-	e.Final, e.Unproven = v.PGs == 0 && !writable(&v), v.PGs > 0 || writable(&v)
+	e.Final = !e.hasData() && !writable(&v)
+	e.Unproven = !e.Final
 	e.FloorTime, e.OriginElsewhere = later(e.FloorTime, old.Forgotten), l.originElsewhere(e)
 	for _, s := range old.Pins {
 		p := record.Point{Number: s.Moment, Time: s.Time}
@@ -96,6 +97,9 @@ func (l *Ledger) Update(v metadata.Volume) {
 	switch {
 	case e == nil:
 		e = &entry{Record: record.Record{Volume: v.ID, Final: true, Adopted: l.generation}}
+		if v.Origin.Needed() { // its command stores the first restore point, but may fail to, or be too old to say so
+			e.Final, e.Unproven, e.ClosedAt = false, v.Origin.LSN == 0, l.now
+		}
 		l.entries[v.ID] = e
 	case e.State == record.Purged && state == record.Purged:
 		return

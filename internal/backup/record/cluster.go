@@ -42,6 +42,9 @@ const (
 // Retention is for how long each second, the end of each day and the end of each week are kept.
 type Retention struct{ All, Days, Weeks time.Duration }
 
+// SpareKeep is the longest that a spare store keeps each second. It keeps no days or weeks.
+const SpareKeep = time.Hour
+
 // Longest returns the longest of the three.
 func (r Retention) Longest() time.Duration { return max(r.All, r.Days, r.Weeks) }
 
