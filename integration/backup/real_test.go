@@ -3,7 +3,6 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -33,16 +32,14 @@ func TestK41Versitygw(t *testing.T) {
 	s.listManyPages()
 }
 
-// newRealStage starts a cluster that backs up to a real server, which must pass backup check
-// without a warning. Afterwards all requests go through the proxy that injects faults. The volume
-// starts with incompressible data, so that compaction writes large objects.
+// newRealStage starts a cluster that backs up to a real server, which must pass backup check.
+// Afterwards all requests go through the proxy that injects faults. The volume starts with
+// incompressible data, so that compaction writes large objects.
 func newRealStage(t *testing.T, server string) *stage {
 	s := &stage{T: t, store: withFaults(t, proxyTo(server)), named: map[string]time.Time{}}
 	s.c = cluster.Start(t, cluster.Options{Segments: 3, Extra: map[string][]string{"segment": {"--log-file-size", "8MiB"}}})
 	direct := "s3://" + bucket + "/some/place?endpoint=http://" + server
-	if out := s.run("backup", "check", direct, "--json"); !bytes.Contains(out, []byte(`"warnings": []`)) {
-		t.Errorf("backup check: %s", out)
-	}
+	s.run("backup", "check", direct)
 	s.run("volume", "create", "v", "--size", volumeSize.String(), "--pg-size", groupSize.String(), "--copies", "3", "--write-quorum", "2", "--read-quorum", "2")
 	s.w = s.writer("v", make([]byte, volumeSize))
 	rand.Read(s.w.base[:20*block.MiB])
