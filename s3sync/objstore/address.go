@@ -60,7 +60,7 @@ func bucket(rest string) (Address, error) {
 		return Address{}, block.Errorf(block.Invalid, "%q is no address of a store: %s", text, addressForms)
 	}
 	if u.User != nil {
-		return Address{}, block.Errorf(block.Invalid, "a store's address must not contain credentials, because others can read it. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them to ~/.aws/credentials")
+		return Address{}, block.Errorf(block.Invalid, "keys do not belong into a store's address, because others can read it. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them to ~/.aws/credentials")
 	}
 	a := Address{Bucket: u.Host, Prefix: strings.Trim(u.Path, "/")}
 	if a.Bucket == "" || strings.ContainsFunc(a.Bucket, foreign) || u.Fragment != "" {
