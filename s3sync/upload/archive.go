@@ -173,6 +173,7 @@ func (a *Archive) start(s *session) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s.earlier = a.mu.sessions[id]
+	s.crowded = len(s.earlier) >= tailsAtOnce
 	a.mu.sessions[id] = append(slices.Clip(s.earlier), s)
 	a.tasks.Go(func() {
 		defer s.line.changed.notify()

@@ -2,6 +2,7 @@ package upload
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -71,16 +72,27 @@ func (c control) Repair(ctx context.Context, id block.VolumeID) error {
 
 // Closing implements uplink.Control.
 func (c control) Closing() []block.VolumeID {
+	var closed []*session
 	c.a.mu.Lock()
-	defer c.a.mu.Unlock()
-	var ids []block.VolumeID
-	for id, running := range c.a.mu.sessions {
+	for _, running := range c.a.mu.sessions {
 		if !c.a.mu.lines[running[len(running)-1].line] {
-			ids = append(ids, id)
+			closed = append(closed, running...)
+		}
+	}
+	c.a.mu.Unlock()
+	var ids []block.VolumeID
+	for _, s := range closed {
+		switch st := s.status(); {
+		case s.outdated():
+			if s.generation() != 0 { // the cluster accepts nothing from it, and its store may be gone
+				s.abort()
+			}
+		case st.Err == nil || errors.Is(st.Err, block.Unavailable): // else another gateway may do better
+			ids = append(ids, st.Volume)
 		}
 	}
 	slices.SortFunc(ids, func(x, y block.VolumeID) int { return slices.Compare(x[:], y[:]) })
-	return ids
+	return slices.Compact(ids)
 }
 
 // Fenced implements uplink.Control.

@@ -34,7 +34,14 @@ func (s *session) resume() error {
 		}
 	}
 	r := resumer{session: s, proven: s.lost != ""}
-	if err := s.again(s.ctx, "finding the end of the history", s.note, r.attempt); err != nil {
+	note := func(err error) {
+		// A tail waits only for an outage to end. Otherwise the record owes an upload.
+		outage := errors.Is(err, block.Unavailable) && !errors.Is(err, block.Stale)
+		if s.note(err); err != nil && !outage && s.closed() {
+			s.over()
+		}
+	}
+	if err := s.again(s.ctx, "finding the end of the history", note, r.attempt); err != nil {
 		return err
 	}
 	for _, e := range earlier {
@@ -213,6 +220,9 @@ func (r *resumer) proves(key objstore.Key, within time.Duration) bool {
 // Unavailable if it does not, or not certainly.
 func (s *session) reportForeign(rec record.Record, foreign pack.Name) error {
 	advice := "Stop the other cluster, then set backup= to another prefix"
+	if s.closed() {
+		return block.Errorf(block.Closed, "pack %v has another writer, and the volume is closed", foreign)
+	}
 	if err := s.tap.Confirm(); err != nil {
 		return block.Errorf(block.Unavailable, "pack %v has another writer, and this gateway may have lost the volume: %v", foreign, err)
 	}
@@ -292,7 +302,7 @@ func (s *session) install(p *start) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.last {
+	if s.mu.last && s.mu.tail == nil {
 		s.over()
 		return block.Errorf(block.Closed, "volume %s was closed", info.Name)
 	}
@@ -305,5 +315,8 @@ func (s *session) install(p *start) error {
 	p.journal.Cluster, p.journal.Volume, p.journal.GroupSize = s.tap.Cluster(), info.ID, info.Geometry.PGSize
 	s.mu.journal = journal.New(p.journal)
 	s.acceptLocked(p.owed, !p.gap.Reset)
+	if s.replayTailLocked(); s.mu.ended {
+		s.over()
+	}
 	return nil
 }

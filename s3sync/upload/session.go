@@ -40,6 +40,7 @@ type session struct {
 	// self names its packs and manifests. It is set when the session begins.
 	self record.Session
 
+	crowded bool         // too many earlier sessions are running to keep a tail
 	first   bool         // of its line
 	lost    objstore.Key // what the previous session found to be lost, if anything
 	earlier []*session   // of the same volume, still uploading when this one started
@@ -85,9 +86,11 @@ type session struct {
 		repairs  repairs
 		met      bool // the journal knows all groups that existed at the opening
 
-		last    bool // no more restore points are taken
-		drained bool // the last one included everything committed
-		had     bool // the volume was this gateway's until then
+		last    bool  // no more restore points are taken
+		drained bool  // the last one included everything committed
+		had     bool  // the volume was this gateway's until then
+		tail    *tail // what was written, if the volume was closed before the session began
+		ended   bool  // Over was called
 
 		taking       taking
 		trouble      error // why readers may not reach the head
@@ -317,18 +320,33 @@ func (s *session) wanted() bool {
 
 // Last takes the remaining records before the volume is closed.
 func (s *session) Last() {
-	drained := s.moment()
 	s.mu.Lock()
-	s.mu.last, s.mu.drained = true, drained
-	s.mu.Unlock()
+	defer s.mu.Unlock()
+	if s.mu.journal == nil && !s.mu.last && !s.crowded {
+		s.mu.tail = s.takeTail()
+	}
+	s.mu.drained = s.momentLocked()
+	s.mu.last = true
 }
 
-// Over stops taking restore points. Those already taken are still stored.
+// Over stops taking restore points. Those already taken are still stored. A session with a tail
+// goes on until it has begun.
 func (s *session) Over(had bool) {
 	s.mu.Lock()
-	s.mu.had, s.mu.last = had, true
-	s.mu.Unlock()
-	s.over()
+	defer s.mu.Unlock()
+	s.mu.had, s.mu.last, s.mu.ended = had, true, true
+	if s.mu.tail == nil || !had {
+		s.over()
+	} else {
+		poke(s.retry) // a refused session ends after one more attempt
+	}
+}
+
+// closed reports whether Over was called.
+func (s *session) closed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.ended
 }
 
 func (s *session) status() Status {
@@ -380,7 +398,8 @@ func (s *session) releaseAll() {
 	defer s.mu.Unlock()
 	release(s.mu.taken)
 	release(s.mu.drafted)
-	s.mu.taken, s.mu.drafted, s.mu.last = nil, nil, true
+	s.mu.tail.release()
+	s.mu.taken, s.mu.drafted, s.mu.tail, s.mu.last = nil, nil, nil, true
 }
 
 func release(all []volume.Records) {

@@ -291,6 +291,66 @@ func TestK33Final(t *testing.T) {
 	})
 }
 
+// The volume is closed while its session still waits for the store.
+func TestK33ShortAttachmentIsStored(t *testing.T) {
+	atBothLevels(t, func(s *stage) {
+		g := s.open()
+		g.each(1, 0)
+		s.detach(g)
+		s.store.Load().hook(down)
+		var closed []time.Time
+		for i := range byte(2) {
+			s.reopen(g)
+			g.write(i+2, 0, groupBlocks)
+			g.close()
+			closed = append(closed, time.Now())
+			time.Sleep(3 * time.Minute)
+		}
+		s.store.Load().hook(nil)
+		final, err := g.archive.Control().Wait(s.Context(), volumeID)
+		if err != nil || final != (s.cluster.Generation() != 0) {
+			s.Errorf("final: %v, %v", final, err)
+		}
+		s.expectCurrent()
+		if got := s.at(closed[0]); got[0] != 2 {
+			s.Errorf("the first attachment left %v", got)
+		}
+	})
+}
+
+// A closed volume's session does not wait for an operator: the record owes an upload instead.
+func TestK33RefusedSessionEndsWithItsVolume(t *testing.T) {
+	withRecords(t, func(s *stage) {
+		s.cluster.edit(func(r *record.Record) { r.Foreign = record.Pack{Epoch: 9, Number: 1} })
+		g := s.open()
+		g.write(1, 0)
+		if s.detach(g) || len(s.logKeys()) != 0 {
+			s.Error("the session has stored something")
+		}
+	})
+}
+
+// A session that cannot finish must not keep the cluster from offering the upload to a gateway.
+func TestK33StuckSessionIsNotClosing(t *testing.T) {
+	for _, moved := range []bool{false, true} {
+		withRecords(t, func(s *stage) {
+			g := s.open()
+			s.store.Load().hook(down)
+			g.write(1, 0)
+			g.close()
+			if moved {
+				s.cluster.edit(func(r *record.Record) { r.Generation++ })
+			} else {
+				s.store.Load().hook(func(memstore.Request) error { return block.Errorf(block.Invalid, "access denied") })
+			}
+			time.Sleep(time.Minute)
+			if closing := g.archive.Control().Closing(); len(closing) != 0 {
+				s.Errorf("after a move: %v; still closing: %v", moved, closing)
+			}
+		})
+	}
+}
+
 func TestK35RestorePointsUseClusterTime(t *testing.T) {
 	withRecords(t, func(s *stage) {
 		g := s.open()

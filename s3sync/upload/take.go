@@ -13,23 +13,33 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// moment takes a restore point of what was committed since the last one, if anything was. It
-// returns false if it could not look.
-func (s *session) moment() bool {
+// moment takes a restore point of what was committed since the last one, if anything was.
+func (s *session) moment() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j := s.mu.journal
-	if j == nil || s.mu.last || s.waitingLocked() > s.a.cfg.Uplink.WaitingBytes {
+	s.momentLocked()
+}
+
+// momentLocked returns false if it could not look for new records.
+func (s *session) momentLocked() bool {
+	if s.mu.journal == nil || s.mu.last || s.waitingLocked() > s.a.cfg.Uplink.WaitingBytes {
 		return false // records that the gateway drops meanwhile are read from the segments later (K6)
 	}
 	cut, at := s.cut()
 	s.takeAllLocked(cut.UpTo)
+	s.pointLocked(cut, at)
+	return true
+}
+
+// pointLocked makes a restore point of the records that were taken up to a cut, if one is due.
+func (s *session) pointLocked(cut volume.Cut, at time.Time) {
+	j := s.mu.journal
 	wanted := s.mu.taking.asked != 0 && s.mu.taking.moment == 0
 	if j.Quiet() && !wanted && !s.mu.repairs.due {
 		if s.idleLocked() && len(s.mu.flights) == 0 {
 			s.mu.since = time.Time{}
 		}
-		return true
+		return
 	}
 	if s.mu.since.IsZero() {
 		s.mu.since = cut.Wall
@@ -48,7 +58,6 @@ func (s *session) moment() bool {
 	if m.Lacks != "" {
 		s.log.Debug("a moment does not count", "number", uint64(m.Number), "why", m.Lacks)
 	}
-	return true
 }
 
 // labelWithin bounds the time between reading the cluster's clock and cutting the log (K1).

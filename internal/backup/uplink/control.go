@@ -46,7 +46,8 @@ type Control interface {
 	// one committed the final flag (K33). The answer is kept until the volume is opened again, or
 	// for at least a minute.
 	Wait(ctx context.Context, id block.VolumeID) (final bool, err error)
-	// Closing returns the closed volumes whose sessions are still uploading.
+	// Closing returns the closed volumes whose sessions are still uploading and may finish. It
+	// stops those of an earlier generation, and calls Cluster.Generation for that.
 	Closing() []block.VolumeID
 	// Fenced stops a session whose reports were refused. If its volume is open, another begins.
 	Fenced(f record.Fenced)

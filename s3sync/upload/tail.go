@@ -1,0 +1,90 @@
+package upload
+
+import (
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/s3sync/journal"
+	"github.com/sextantdisk/sextant/volume"
+	"github.com/sextantdisk/sextant/wire"
+)
+
+// tailsAtOnce bounds the running sessions of a volume that may keep a tail, so that repeated
+// attachments during an outage do not pile up in memory (K6).
+const tailsAtOnce = 3
+
+// tail is what clients wrote to a volume that was closed before its session had begun. Beginning
+// takes several requests, and a short attachment should not need another opening for its backup.
+type tail struct {
+	cut    volume.Cut
+	at     time.Time
+	groups []groupTail
+}
+
+// groupTail is what one group has committed since it was opened.
+type groupTail struct {
+	index block.PGIndex
+	end   block.LSN // of its log at the opening
+	pages []volume.Records
+}
+
+// takeTail takes all records since the opening out of the gateway's memory. It returns nil if
+// nothing was written, or if they would not make a complete restore point.
+func (s *session) takeTail() *tail {
+	if !s.first || s.tap.Again() {
+		return nil
+	}
+	t := &tail{}
+	t.cut, t.at = s.cut()
+	complete, written, bytes := true, false, block.ByteCount(0)
+	s.tap.Groups(false, func(i block.PGIndex, open bool, end block.LSN) {
+		g := groupTail{index: i, end: end}
+		complete = complete && open
+		for after, more := end, true; more && complete; {
+			var r volume.Records
+			r, more, complete = s.tap.Take(i, after, t.cut.UpTo)
+			for k := range r.All {
+				written = written || r.All[k].Type != wire.RecordOpen
+				bytes += block.ByteCount(len(r.All[k].Payload))
+			}
+			g.pages, after = append(g.pages, r), r.UpTo
+			complete = complete && bytes <= s.a.cfg.Uplink.WaitingBytes
+		}
+		t.groups = append(t.groups, g)
+	})
+	if !complete || !written {
+		t.release()
+		return nil
+	}
+	return t
+}
+
+func (t *tail) release() {
+	if t == nil {
+		return
+	}
+	for _, g := range t.groups {
+		release(g.pages)
+	}
+}
+
+// replayTailLocked takes the last restore point from the tail, if there is one.
+func (s *session) replayTailLocked() {
+	t, j := s.mu.tail, s.mu.journal
+	if t == nil {
+		return
+	}
+	s.mu.tail = nil
+	for _, g := range t.groups {
+		j.Opened(g.index, g.end)
+		if state, _ := j.State(g.index); state != journal.Linked { // the store lacks earlier records
+			release(g.pages)
+			continue
+		}
+		for _, r := range g.pages {
+			s.addLocked(g.index, r)
+		}
+	}
+	s.mu.met, s.mu.drained = true, true
+	s.pointLocked(t.cut, t.at)
+}
