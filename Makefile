@@ -297,6 +297,12 @@ bench-restore: ## the first read of a restored volume of 10 GiB and of 10 TiB, 3
 	$(TEST) ./s3sync/origin -run TestFirstRead -count=1 -v -origin.groups 1024 -origin.gib 10 -origin.answer 30ms | grep first_test
 	$(SYSTEM) ./integration/backup -run TestK15 -count=1 -v -backup.clones 9 | grep 'backup_test.go\|FAIL\|PASS'
 
+.PHONY: bench-backup
+bench-backup: ## requests, bytes and memory of compaction and lazy reads, at a simulated 30 ms a request
+	$(TEST) ./s3sync/curate -run TestK42 -count=1 -v -curate.hours 48 | grep requests_test
+	$(TEST) ./s3sync/origin -run 'TestK42LazyReadsGoFirst|TestK40' -count=1 -v -origin.mib 192 | grep cost_test
+	$(TEST) ./s3sync/origin -run TestK40 -count=1 -v -origin.weeks 10 | grep cost_test
+
 # On the disk of SEXTANT_BENCH_DIR. Leave FILE alone: with 80 log files instead of some 512 write amplification is half
 # as high again.
 .PHONY: bench-clean
