@@ -116,8 +116,9 @@ func (s *step) examineRuns(ctx context.Context) ([]expiry.Run, error) {
 			next = p.LastTime // later than the end of the gap, so nothing expires early
 		}
 	}
-	// Once a complete point has no origin, no later one has.
-	s.result.OriginFree = originFree && s.result.Oldest.Number != 0 && first.Origin == nil
+	// Once a complete point of this cluster has no origin, no later one has.
+	own := first.Number != 0 || s.result.Oldest.Number != 0 && len(s.m.Gaps) == 0
+	s.result.OriginFree = originFree && own && first.Origin == nil
 	return runs, nil
 }
 
