@@ -9,6 +9,7 @@ import (
 	"github.com/sextantdisk/sextant/console/page"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
@@ -37,7 +38,7 @@ func readPast(ctx context.Context, c *cli.Context, m *metadata.Client, id block.
 		return nil, err
 	}
 	at := view.Volume{Store: s, Cluster: info.Cluster, ID: id}
-	h, err := view.Read(ctx, at)
+	h, err := view.Open(ctx, at)
 	if err != nil {
 		return nil, err
 	}
@@ -45,12 +46,18 @@ func readPast(ctx context.Context, c *cli.Context, m *metadata.Client, id block.
 	if err != nil {
 		return nil, err
 	}
-	past, all := &page.Past{}, h.Moments()
-	for i, n := range all {
-		past.Moments = append(past.Moments, n.Time)
-		if i > 0 && h.LostAfter(all[i-1], n.Time) {
-			past.Lost = append(past.Lost, page.Span{From: all[i-1].Time, To: n.Time})
+	past := &page.Past{}
+	var previous pack.Moment
+	err = h.Points(func(m pack.Moment) bool {
+		past.Moments = append(past.Moments, m.Time)
+		if previous.Number != 0 && h.LostAfter(previous, m.Time) {
+			past.Lost = append(past.Lost, page.Span{From: previous.Time, To: m.Time})
 		}
+		previous = m
+		return true
+	})
+	if err != nil {
+		return nil, err
 	}
 	for _, n := range names {
 		past.Names = append(past.Names, page.Named{Name: n.Name, Time: n.Time})
