@@ -88,7 +88,7 @@ func exportBackup(ctx context.Context, c *cli.Context, r *restore.Client) error 
 		j.File = ""
 		err = block.Errorf(block.Corrupt, "the backup has lost %s of volume %s as it was at %s: --damaged-as-zeroes writes the rest; %s.\nAn earlier --time may be intact. To find one, run: sextant backup verify %s", ranges, j.Volume, at, left, j.ID)
 	}
-	return errors.Join(err, show(c, j, j.table))
+	return errors.Join(err, image.Degraded(), show(c, j, j.table))
 }
 
 func (j *exportJSON) table(w *tabwriter.Writer) {

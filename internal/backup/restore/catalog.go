@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/times"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -128,4 +130,48 @@ func withoutSuperseded(named []Summary) []Summary {
 		inUse[s.At.Cluster] = cmp.Or(inUse[s.At.Cluster], s.current)
 	}
 	return slices.DeleteFunc(named, func(s Summary) bool { return inUse[s.At.Cluster] && !s.current })
+}
+
+// lacksCatalogHead says what is wrong if the history does not contain the catalog's head: its last packs
+// are gone, or a copy of the cluster has written other ones (K30). entry may be nil.
+func lacksCatalogHead(entry *catalog.Entry, p Point) (string, error) {
+	if entry == nil || entry.Head.Number == 0 {
+		return "", nil
+	}
+	head := entry.Head
+	lacks := fmt.Sprintf("restore point %d of %s, which the cluster had stored", head.Number, times.Format(head.Time))
+	last, err := p.History.Last()
+	if err != nil || last.Number < head.Number {
+		if p.Moment.Number < last.Number {
+			lacks = "" // the time asked for is before the loss
+		}
+		return lacks, err
+	}
+	m, err := p.History.Numbered(head.Number)
+	switch {
+	case errors.Is(err, block.NotFound): // it has expired since
+		return "", nil
+	case err == nil && !m.Time.Equal(head.Time):
+		return lacks + ". Another point has that number, so this data may come from a copy of the cluster", nil
+	}
+	return "", err
+}
+
+// catalogEntry returns what the store's catalog says of a backup that the cluster has no record of, or
+// nil. Read it before the history, which then cannot be older.
+func (c *Client) catalogEntry(ctx context.Context, b Backup) (*catalog.Entry, error) {
+	if r, err := c.recordOf(ctx, b.At); r != nil || err != nil {
+		return nil, err
+	}
+	listed, _ := readCatalog(ctx, c.Store, b.At.Cluster) // a restore must not depend on the catalog (K40)
+	return listed.entries[b.At.ID], nil
+}
+
+// headError returns lacksCatalogHead as an error of kind Corrupt, or nil.
+func headError(entry *catalog.Entry, p Point) error {
+	lacks, err := lacksCatalogHead(entry, p)
+	if err != nil || lacks == "" {
+		return err
+	}
+	return block.Errorf(block.Corrupt, "the backup of volume %s lacks %s", p.Name, lacks)
 }

@@ -299,7 +299,7 @@ func (r *clusterRestore) point(ctx context.Context, v *catalog.Volume, j *Cluste
 			err = nil
 		}
 	} else if err == nil {
-		j.Lost, err = r.missingHead(v, p)
+		j.Lost, err = lacksCatalogHead(v.Entry, p)
 	}
 	if err == nil {
 		at := p.Time()
@@ -325,31 +325,6 @@ func (r *clusterRestore) beforeLoss(ctx context.Context, b Backup) (p Point, los
 		lost = "all that was written up to its next restore point"
 	}
 	return p, lost
-}
-
-// missingHead says what is wrong if the history does not contain the catalog's head: its last packs are
-// gone, or a copy of the cluster has written other ones (K30).
-func (r *clusterRestore) missingHead(v *catalog.Volume, p Point) (string, error) {
-	if v.Entry == nil || v.Entry.Head.Number == 0 {
-		return "", nil
-	}
-	head := v.Entry.Head
-	lacks := fmt.Sprintf("restore point %d of %s, which the cluster had stored", head.Number, times.Format(head.Time))
-	last, err := p.History.Last()
-	if err != nil || last.Number < head.Number {
-		if p.Moment.Number < last.Number {
-			lacks = "" // the time asked for is before the loss
-		}
-		return lacks, err
-	}
-	m, err := p.History.Numbered(head.Number)
-	switch {
-	case errors.Is(err, block.NotFound): // it has expired since
-		return "", nil
-	case err == nil && !m.Time.Equal(head.Time):
-		return lacks + ". Another point has that number, so this data may come from a copy of the cluster", nil
-	}
-	return "", err
 }
 
 // withoutData decides about a volume that has no restore point. If it neither fails nor sets j.Skipped,

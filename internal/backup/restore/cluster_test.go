@@ -335,3 +335,24 @@ func TestRestoreClusterWithoutACatalog(t *testing.T) {
 	_, _, err = l.restore(restore.ClusterOptions{Cluster: block.ClusterID{9}.String()}, "other=9.1")
 	testutil.Must(t, err)
 }
+
+// Only the catalog shows that the newest pack is gone.
+func TestK34SingleRestoreNoticesAMissingHead(t *testing.T) {
+	l := newLostCluster(t)
+	l.create("v", 0, 1, 2, 3)
+	l.publish()
+	c, _ := storeClient(l.store)
+	if p, err := c.Resolve(t.Context(), restore.Ref{Volume: "v"}); err != nil || p.Degraded() != nil {
+		t.Errorf("an intact backup: %v, %v", err, p.Degraded())
+	}
+	l.lose(l.newest(1, "log/"))
+	for at, degraded := range map[time.Time]bool{{}: true, second(3): true, second(2): false, second(1).Add(1): false} {
+		im, err := c.Image(t.Context(), restore.Ref{Volume: "v", Time: at})
+		if testutil.Must(t, err); (im.Degraded() != nil) != degraded {
+			t.Errorf("at %v: %v", at, im.Degraded())
+		}
+	}
+	if v, err := c.Verify(t.Context(), "v", nil); err != nil || v.Intact() {
+		t.Errorf("Verify found nothing: %v", err)
+	}
+}

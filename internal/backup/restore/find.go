@@ -25,17 +25,18 @@ type Backup struct {
 
 	current       bool          // the store says that the volume has this name now
 	catalogDamage error         // the name was looked up without the newest catalog
+	headErr       error         // the history lacks the catalog's head
 	stored        *storedVolume // nil until it is read
 	description   *description  // nil until it is read, and if the cluster has the volume
 }
 
-// Degraded returns an error if an older manifest, catalog or record was used (K40). A command that
-// used the backup does its work, and then fails with that error.
+// Degraded returns an error if an older manifest, catalog or record was used (K40), or if the history
+// lacks the catalog's head. A command that used the backup does its work, and then fails with that error.
 func (b Backup) Degraded() (err error) {
 	if b.History != nil {
 		err = fallbackError(b.History.Fallback())
 	}
-	return errors.Join(err, b.catalogDamage, b.description.outdatedError())
+	return errors.Join(err, b.catalogDamage, b.headErr, b.description.outdatedError())
 }
 
 func fallbackError(f view.Fault) error {

@@ -55,11 +55,20 @@ func (c *Client) Resolve(ctx context.Context, ref Ref) (Point, error) {
 			return p, err
 		}
 	}
+	entry, err := c.catalogEntry(ctx, b)
+	if err != nil {
+		return Point{}, err
+	}
 	if b, err = c.openLocated(ctx, b); err != nil {
 		return Point{}, err
 	}
 	c.reportUnreadable(ctx, b)
-	return c.PointAt(ctx, b, ref)
+	p, err := c.PointAt(ctx, b, ref)
+	// An exact time or a number names a point that the store has, whatever it has lost after that.
+	if err == nil && ref.Point == 0 && !ref.Time.Equal(p.Time()) {
+		p.headErr = headError(entry, p)
+	}
+	return p, err
 }
 
 // reportUnreadable reports the objects that were found unreadable when a history was opened.

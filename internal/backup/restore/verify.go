@@ -78,6 +78,10 @@ func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress)
 	if err != nil {
 		return Verified{}, err
 	}
+	entry, err := c.catalogEntry(ctx, b)
+	if err != nil {
+		return Verified{}, err
+	}
 	if b, err = c.openLocated(ctx, b); err != nil {
 		return Verified{}, err
 	}
@@ -99,6 +103,11 @@ func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress)
 	}
 	if f := missingHead(b, r); f.Err != nil {
 		v.Faults = append(v.Faults, f)
+	}
+	if last, err := b.History.Last(); err == nil && b.History.Lost().Err == nil {
+		if err := headError(entry, Point{Backup: b, Moment: last}); err != nil {
+			v.Faults = append(v.Faults, view.Fault{Key: objstore.Key(pack.Root(b.At.Cluster, b.At.ID) + string(pack.Log)), Err: err})
+		}
 	}
 	slices.SortStableFunc(v.Faults, func(a, b view.Fault) int { return cmp.Compare(a.Key, b.Key) })
 	v.Faults = slices.CompactFunc(v.Faults, func(a, b view.Fault) bool { return a.Key == b.Key })
