@@ -68,7 +68,12 @@ func (s *soft) holder(v *metadata.Volume) ledger.Holder {
 	w := s.writerLocked(v)
 	l, known := s.mu.leases[v.ID]
 	active := w.Silent < s.leaseFor || w.Heard
-	return ledger.Holder{Active: active, Silent: w.Silent, Legacy: active && known && l.epoch == v.Epoch && l.level < record.Level}
+	current := active && known && l.epoch == v.Epoch
+	late, uploads := l.counters[metadata.CounterBackupLate]
+	return ledger.Holder{
+		Active: active, Silent: w.Silent, Legacy: current && l.level < record.Level,
+		CaughtUp: current && uploads && late == 0 && l.counters[metadata.CounterBackupBehind] == 0,
+	}
 }
 
 // proposeBackup commits an operation on the backup records.

@@ -163,11 +163,11 @@ func TestK37DeletionTakesFourSteps(t *testing.T) {
 	w.refused(block.NotFound, w.clone(3, 1, point(10)))
 	w.refused(block.Invalid, errOf(w.BeginDelete(t.Context(), g, vol(1), record.Automatic)))
 
-	w.pass(day)
 	w.confirm()
 	w.wantTasks("g", record.TaskDelete)
-	w.publish()
-	w.wantTasks("g", record.TaskDelete, 1)
+	w.pass(day)
+	w.confirm()
+	w.wantTasks("g", record.TaskDelete, 1) // although it is not published: the store may be full
 	r := w.ok(w.BeginDelete(t.Context(), g, vol(1), record.Automatic))
 	w.must(w.EndDelete(t.Context(), r))
 	w.must(w.EndDelete(t.Context(), r))

@@ -42,7 +42,7 @@ func (s *Scheduler) Describe(env *Env, id block.VolumeID) *metadata.VolumeBackup
 		b.State = metadata.BackupDamaged
 	case e.Adopted != l.generation && !e.running():
 		*b = metadata.VolumeBackup{State: metadata.BackupUnchecked} // what is known is about another store
-	case s.incomplete(env, e):
+	case s.incomplete(env, e): // pending, even if a gateway has it
 	case env.holder(e).Active:
 		b.State = metadata.BackupRunning
 	case e.Final:
@@ -51,10 +51,16 @@ func (s *Scheduler) Describe(env *Env, id block.VolumeID) *metadata.VolumeBackup
 	return b
 }
 
-// incomplete reports whether the store is known to lack writes from before it was adopted.
+// incomplete reports whether the store is known to lack older writes.
 func (s *Scheduler) incomplete(env *Env, e *entry) bool {
+	if !e.Incomplete {
+		return false
+	}
+	if e.running() && e.SessionOpening == e.Opened && e.Head.Point.Number != 0 && env.holder(e).CaughtUp {
+		return false // nothing was missing after all, so there will be no new point
+	}
 	r, waits := s.Pending(env, e.Volume)
-	return e.Incomplete && (!waits || r.Head.Point.Number <= e.Head.Point.Number)
+	return !waits || r.Head.Point.Number <= e.Head.Point.Number
 }
 
 // finding is one kind of trouble. Volumes that share it are reported together.

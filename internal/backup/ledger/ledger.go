@@ -282,6 +282,7 @@ func (l *Ledger) Recover() {
 		if e.State != record.Purged {
 			e.Final, e.Opened = !e.hasData(), e.volume.Epoch
 			e.Unproven = !e.Final
+			e.Deletion, e.DeleteAt = record.NotDeleting, time.Time{} // it may have ended, and a new backup begun
 		}
 		l.cancelAutomatic(e)
 	}

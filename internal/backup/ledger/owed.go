@@ -37,6 +37,8 @@ type Holder struct {
 	Active bool          // it may still be serving the volume
 	Silent time.Duration // since its last renewal
 	Legacy bool          // it is known not to have sessions
+	// CaughtUp means that its last renewal had nothing waiting to be uploaded.
+	CaughtUp bool
 }
 
 // Env is what a Scheduler needs from the leader for one call.
@@ -153,7 +155,8 @@ func (s *Scheduler) volumeOwes(env *Env, e *entry, kind record.TaskKind) (time.D
 		}
 		return wait, true
 	case record.TaskDelete:
-		if e.Deletion == record.NotDeleting || e.unpublished() {
+		// The task publishes the deletion first. Waiting for that here would never free a full store.
+		if e.Deletion == record.NotDeleting {
 			return 0, false
 		}
 		if e.Deletion != record.Automatic {

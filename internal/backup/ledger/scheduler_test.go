@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/sextantdisk/sextant/internal/backup/backuppb"
@@ -55,6 +56,36 @@ func TestK33DetachedVolumeOwesAnUpload(t *testing.T) {
 	w.wantHealth("", "")
 	if b := w.sched.Describe(w.env(), vol(1)); b.State != metadata.BackupComplete || !b.Restorable.Equal(point(1).Time) {
 		t.Fatalf("the summary: %+v", b)
+	}
+}
+
+func TestK33AttachingDoesNotHideAnOverdueUpload(t *testing.T) {
+	for name, lose := range map[string]func(*world){
+		"detached": func(w *world) {
+			w.close(1)
+			w.pass(time.Hour)
+			w.open(1, record.Level)
+		},
+		"excluded": func(w *world) {
+			w.exclude(1, true)
+			w.pass(time.Hour)
+			w.exclude(1, false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.backedUp(1)
+			w.open(1, record.Level)
+			lose(w)
+			w.publish()
+			s := w.begin(1)
+			w.wantHealth("no complete restore point of volume v1", "")
+			w.holders[vol(1)] = ledger.Holder{Active: true, CaughtUp: true}
+			w.wantHealth("", "")
+			w.holders[vol(1)] = ledger.Holder{Active: true}
+			w.poll(record.Poll{Gateway: "g1", Reports: []record.Report{w.report(1, s, head(s, 1, 11), false)}})
+			w.wantHealth("", "")
+		})
 	}
 }
 
@@ -231,6 +262,14 @@ func TestK33CostFollowsChange(t *testing.T) {
 	}
 }
 
+func cpuTime(b *testing.B) time.Duration {
+	var u unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
 func BenchmarkLargeLedger(b *testing.B) {
 	var before, after runtime.MemStats
 	runtime.GC()
@@ -238,7 +277,7 @@ func BenchmarkLargeLedger(b *testing.B) {
 	w := large(b, metadata.MaxVolumes, 90000)
 	runtime.GC()
 	runtime.ReadMemStats(&after)
-	b.Logf("%d MiB of heap, and a snapshot of %d MiB", (after.HeapAlloc-before.HeapAlloc)>>20, len(snapshotOf(b, w.s))>>20)
+	heap, snapshot := float64(after.HeapAlloc-before.HeapAlloc)/(1<<20), float64(len(snapshotOf(b, w.s)))/(1<<20)
 	p := busyPoll(w)
 	for _, c := range []struct {
 		name string
@@ -251,9 +290,13 @@ func BenchmarkLargeLedger(b *testing.B) {
 		{"election", func() { w.elect(); w.poll(p) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {
+			began := cpuTime(b)
 			for b.Loop() {
 				c.do()
 			}
+			b.ReportMetric((cpuTime(b)-began).Seconds()*1e3/float64(b.N), "cpu-ms/op")
+			b.ReportMetric(heap, "heap-MiB")
+			b.ReportMetric(snapshot, "snapshot-MiB")
 		})
 	}
 }

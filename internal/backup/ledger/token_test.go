@@ -151,6 +151,17 @@ func TestK30RecoveredMetadataStopsTheBackupUntilItIsSet(t *testing.T) {
 	}
 }
 
+func TestK37RecoveredMetadataDoesNotRepeatADeletion(t *testing.T) {
+	w := newWorld(t)
+	w.backedUp(1)
+	w.exclude(1, true)
+	w.ok(w.BeginDelete(t.Context(), w.cluster().Generation, vol(1), record.Requested))
+	_, _, err := w.s.TakeBack(state.NewCensus(nil)) // the volume may have a new backup by now
+	if w.must(err); w.record(1).Deletion != record.NotDeleting {
+		t.Fatalf("after --accept-older: %+v", w.record(1))
+	}
+}
+
 func TestK30SpareStoreHasNoTokensAndMayBeFull(t *testing.T) {
 	w := newCluster(t, record.Level)
 	w.set("backup", "/dev?spare")

@@ -136,6 +136,9 @@ func (l *Ledger) follow(e *entry, before, now *metadata.Volume) {
 		kept := e.PastNames[max(0, len(e.PastNames)+1-record.MaxPastNames):]
 		e.PastNames = append(slices.Clip(kept), record.PastName{Name: before.Name, Until: l.now})
 	}
+	if before.Unsaved && !now.Unsaved && !e.Final && e.hasGroups() {
+		e.Incomplete = true
+	}
 	if writable(before) && !writable(now) {
 		e.ClosedAt = l.now
 	}
@@ -174,6 +177,9 @@ func (l *Ledger) Opened(id block.VolumeID, epoch block.VolumeEpoch, legacy bool)
 	e := l.entries[id]
 	if e == nil {
 		return
+	}
+	if !e.Final && !e.Unproven && e.hasGroups() && !writable(e.volume) && l.now.Sub(e.ClosedAt) >= uploadGrace+l.settings.Every {
+		e.Incomplete = true // an overdue upload stays overdue, although the new gateway counts its lag from now
 	}
 	e.Opened, e.Unproven, e.Final = epoch, legacy && (e.Final || e.Unproven), false
 	if legacy {
