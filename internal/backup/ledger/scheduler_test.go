@@ -144,7 +144,7 @@ func TestK33UpgradeAdoptsWithoutFailingStatus(t *testing.T) {
 	w.offered("g", record.TaskCheck)
 	w.wantHealth("yet to be checked", "")
 
-	w.check(2)
+	w.ok(w.Checked(t.Context(), w.record(2), record.Check{End: head(record.Session{Writer: 8}, 1, 1)})) // a clone's first pack
 	if r := w.ok(w.Checked(t.Context(), w.record(3), record.Check{End: head(record.Session{Writer: 8}, 1, 1)})); !r.DeletedAt.Equal(point(1).Time) {
 		t.Fatalf("the backup of a deleted volume does not keep its age: %+v", r)
 	}

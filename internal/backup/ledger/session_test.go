@@ -191,7 +191,7 @@ func TestK33OriginMovesOnlyWhenItIsVerified(t *testing.T) {
 	w.must(w.clone(2, 1, point(10)))
 	w.set("backup", "/b")
 	w.check(1)
-	w.check(2)
+	w.ok(w.Checked(t.Context(), w.record(2), record.Check{End: head(record.Session{Writer: 8}, 1, 1)})) // a clone's first pack
 	w.wantHealth("", "a former backup store is still needed by volume v2: /a")
 	w.pass(5 * time.Minute)
 	w.wantTasks("g", record.TaskCheck, 2)
