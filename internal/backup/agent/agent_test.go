@@ -67,7 +67,7 @@ func (s *stage) command(pollEvery time.Duration) *Agent {
 }
 
 func (s *stage) gateway() *Agent {
-	a := s.command(10 * time.Second)
+	a := s.command(20 * time.Second)
 	a.Start(s)
 	return a
 }
@@ -204,6 +204,25 @@ func TestK33OriginFollowsTheStoreOnceItIsThere(t *testing.T) {
 	})
 }
 
+func TestK38ReadOfAnOriginReportsDamage(t *testing.T) {
+	withStage(t, func(t *testing.T, s *stage) {
+		v := s.Create("v", nil)
+		packs := s.Upload(v, 3)
+		clone, a := s.Clone("clone", v, packs[2].Point), s.gateway()
+		s.Sleep(time.Minute)
+		s.Store.Change(packs[1].Key, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+		reader := a.Origin(&clone, nil)
+		defer reader.Close()
+		if err := reader.Read(t.Context(), 1, 2, make([]byte, block.Size)); !errors.Is(err, block.Corrupt) {
+			t.Fatalf("reading a damaged block: %v", err)
+		}
+		s.Sleep(time.Second)
+		if r := s.Record(v.ID); len(r.Repair().Extents) != 1 {
+			t.Errorf("the origin's volume owes no repair: %+v", r.Damage)
+		}
+	})
+}
+
 func TestK33FailingStoreIsReported(t *testing.T) {
 	withStage(t, func(t *testing.T, s *stage) {
 		var down atomic.Bool
@@ -251,7 +270,7 @@ func TestIdleClusterMakesFewRequests(t *testing.T) {
 			s.Upload(s.Create(string(rune('a'+i)), nil), 1)
 		}
 		s.gateway()
-		s.Sleep(36 * time.Hour)
+		s.Sleep(time.Hour)
 		before := s.Store.Counts()
 		s.Sleep(day)
 		after := s.Store.Counts()

@@ -2,15 +2,18 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/origin"
+	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 	"github.com/sextantdisk/sextant/volume"
 )
@@ -79,18 +82,71 @@ type follower struct {
 	origin metadata.Origin
 	store  atomic.Pointer[objstore.Store] // nil until it is opened
 	opened atomic.Pointer[uplink.Volume]  // nil until the volume's backup has started
+	faulty atomic.Bool                    // a fault has been reported
 }
 
-// followedOrigin ends the following when the volume closes its origin.
+// followedOrigin reports the faults that reads find, and ends the following when it is closed.
 type followedOrigin struct {
 	*origin.Origin
-	forget func()
+	agent    *Agent
+	follower *follower
+}
+
+// Read implements volume.Origin.
+func (o followedOrigin) Read(ctx context.Context, g block.PGIndex, first block.Index, to []byte) error {
+	return o.noted(o.Origin.Read(ctx, g, first, to))
+}
+
+// Fill is Read for filling the volume.
+func (o followedOrigin) Fill(ctx context.Context, g block.PGIndex, first block.Index, to []byte) error {
+	return o.noted(o.Origin.Fill(ctx, g, first, to))
+}
+
+// noted returns err, and reports the first fault of an opening in the background.
+func (o followedOrigin) noted(err error) error {
+	if view.Unreadable(err) && !errors.Is(err, pack.ErrFiller) && o.follower.faulty.CompareAndSwap(false, true) {
+		o.agent.working.start(func(ctx context.Context) {
+			if failed := o.agent.reportOrigin(ctx, o.follower, err); failed != nil {
+				o.follower.faulty.Store(false)
+				o.agent.log.Debug("cannot report a fault in a volume's origin", "volume", o.follower.name, "err", failed)
+			}
+		})
+	}
+	return err
+}
+
+// reportOrigin has the backup checked that an origin is in (K38). A read does not say which object has
+// failed, so damaged data takes a content check.
+func (a *Agent) reportOrigin(ctx context.Context, f *follower, fault error) error {
+	c, _ := a.state.get()
+	if !c.Active || f.origin.Cluster != c.ID || !owner.Uses(c, f) {
+		return nil
+	}
+	if !errors.Is(fault, block.Corrupt) || f.store.Load() == nil {
+		return a.records.RequestCheck(ctx, f.origin.Volume)
+	}
+	select {
+	case <-ctx.Done():
+		return nil
+	case a.tasks.contentChecks <- struct{}{}:
+		defer func() { <-a.tasks.contentChecks }()
+	}
+	r, _, err := a.records.Record(ctx, f.origin.Volume)
+	if err == nil && len(r.Damage) == 0 {
+		_, err = a.checker.Volume(ctx, a.patient(*f.store.Load()), r.Volume, true)
+	}
+	return err
 }
 
 // Close implements volume.Origin.
 func (o followedOrigin) Close() {
 	o.Origin.Close()
-	o.forget()
+	all := &o.agent.origins
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.all[o.follower.id] == o.follower {
+		delete(all.all, o.follower.id)
+	}
 }
 
 // Origin returns the reader of a volume's origin. Call it before Open. unlock may be nil.
@@ -113,13 +169,7 @@ func (a *Agent) Origin(v *metadata.Volume, unlock view.Unlock) volume.Origin {
 		return f, nil
 	}
 	reader := origin.New(origin.Config{Open: open, Unlock: unlock, Clock: a.clock, Logger: a.log, Bulk: a.bulk}, f.origin)
-	return followedOrigin{reader, func() {
-		all.mu.Lock()
-		defer all.mu.Unlock()
-		if all.all[f.id] == f {
-			delete(all.all, f.id)
-		}
-	}}
+	return followedOrigin{reader, a, f}
 }
 
 // follow moves an origin to the cluster's store s, if that has it. It reports whether to try again soon.
