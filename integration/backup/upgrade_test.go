@@ -5,7 +5,6 @@ package backup
 import (
 	"bytes"
 	"crypto/rand"
-	"encoding/json"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -14,16 +13,19 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
+	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
 const (
 	// backupRelease is the last release without backup records.
 	backupRelease = "7f5571e6"
-	// The first busySize bytes of volume v only ever hold compressible data. The rest is random
-	// and never changes, so uploading any group again shows in the size of the new packs.
+	// The client writes only to the first busySize bytes of volume v.
 	busySize    = 2 * block.MiB
-	upgradeSize = 24 * block.MiB
-	upgradePG   = 8 * block.MiB
+	upgradeSize = 8 * block.MiB
+	upgradePG   = 4 * block.MiB
 )
 
 // upgrade is a cluster that starts as backupRelease. It has the attached volume v, the detached
@@ -41,7 +43,7 @@ func newUpgrade(t *testing.T) *upgrade {
 	cluster.Install(t, cluster.BuildCommit(t, backupRelease), u.program)
 	u.c = cluster.Start(t, cluster.Options{Binary: u.program, Gateways: 2, Extra: map[string][]string{"segment": {"--log-file-size", "8MiB"}}})
 	u.run("cluster", "set", "backup="+u.dir, "backup-every=1s")
-	rand.Read(u.initial[busySize:])
+	rand.Read(u.initial)
 	for _, name := range []string{"v", "idle", "source"} {
 		u.run("volume", "create", name, "--size", upgradeSize.String(), "--pg-size", upgradePG.String())
 		conn, err := stamp.Dial(t.Context(), u.c.URI(0, name))
@@ -138,16 +140,12 @@ func (u *upgrade) judge() {
 			u.Errorf("snapshot %s is wrong", name)
 		}
 	}
-	// The clone may be filled at any time, and then uploads its data for the first time.
-	lazy, added := u.volumeID("lazy"), int64(0)
-	for path, size := range u.packs() {
-		if _, old := u.before[path]; !old && filepath.Base(filepath.Dir(filepath.Dir(path))) != lazy {
-			added += size
+	for _, name := range []string{"v", "idle"} {
+		written, unchanged := u.uploaded(name)
+		u.Logf("volume %s: uploaded %d blocks that the client may have written, and %d others", name, written, unchanged)
+		if unchanged > 0 || name == "v" && written == 0 {
+			u.Errorf("%d unchanged blocks of volume %s were uploaded again", unchanged, name)
 		}
-	}
-	u.Logf("%d writes added %d bytes of packs", len(u.w.changes), added)
-	if added > int64(upgradePG/4) {
-		u.Errorf("%d bytes were uploaded after the upgrade began; unchanged data was uploaded again", added)
 	}
 	if out, err := u.c.Sextant(u.Context(), "backup", "delete", "source"); err == nil {
 		u.Errorf("the backup that a clone needs was deleted:\n%s", out)
@@ -157,13 +155,38 @@ func (u *upgrade) judge() {
 	}
 }
 
-func (u *upgrade) volumeID(name string) string {
+// uploaded counts the blocks in the packs that were stored since the upgrade began, by whether they lie
+// in the range that the client writes to.
+func (u *upgrade) uploaded(name string) (written, unchanged block.Count) {
 	u.Helper()
-	var v struct{ ID string }
-	if err := json.Unmarshal(u.run("volume", "show", name, "--output", "json"), &v); err != nil || v.ID == "" {
-		u.Fatalf("the id of volume %s: %v", name, err)
+	all, err := view.Volumes(u.Context(), dir.New(u.dir))
+	testutil.Must(u.T, err)
+	reader := pack.NewReader()
+	for _, at := range all {
+		listed, err := at.List(u.Context(), pack.Log)
+		testutil.Must(u.T, err)
+		for _, l := range listed {
+			p, err := at.Open(u.Context(), reader, pack.Log, l)
+			testutil.Must(u.T, err)
+			if _, old := u.before[filepath.Join(u.dir, string(l.Name.Key(at.Cluster, at.ID, pack.Log)))]; old || p.VolumeName != name {
+				continue
+			}
+			for i := range p.Parts {
+				table, err := p.Table(&p.Parts[i])
+				if testutil.Must(u.T, err); table == nil {
+					continue
+				}
+				for _, r := range table.Runs {
+					if name == "v" && p.Parts[i].Group == 0 && (block.ByteCount(r.Block)+block.ByteCount(r.Count))*block.Size <= busySize {
+						written += r.Count
+					} else {
+						unchanged += r.Count
+					}
+				}
+			}
+		}
 	}
-	return v.ID
+	return written, unchanged
 }
 
 // TestK33UpgradeAdoptsTheStore upgrades every daemon under load, and then raises the level.
