@@ -247,9 +247,9 @@ var table = map[string]place{
 	// Level 3: running it.
 	"internal/backup/owner": {level: 2, may: append([]string{"internal/backup/client", "internal/backup/record", "s3sync/objstore", "s3sync/pack"}, nouns...), noFiles: true, noClock: true,
 		why: "gateways and commands confirm the store's ownership in the same way"},
-	"internal/backup/check": {level: 2, may: append([]string{"internal/backup/catalog", "internal/backup/client", "internal/backup/owner", "internal/backup/record", "metadata", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...), noFiles: true, noClock: true,
+	"internal/backup/check": {level: 3, may: append([]string{"internal/backup/catalog", "internal/backup/client", "internal/backup/owner", "internal/backup/record", "metadata", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...), noFiles: true, noClock: true,
 		why: "the daily check and every other reader report faults by the same rule"},
-	"internal/backup/purge": {level: 2, may: append([]string{"internal/backup/client", "internal/backup/owner", "internal/backup/record", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...),
+	"internal/backup/purge": {level: 3, may: append([]string{"internal/backup/client", "internal/backup/owner", "internal/backup/record", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...),
 		third: []string{syncPath}, noFiles: true, noClock: true,
 		why: "a gateway finishes the deletion that a command began"},
 	"internal/backup/agent": {level: 3, may: append([]string{"internal/backup/bulk", "internal/backup/catalog", "internal/backup/check", "internal/backup/client", "internal/backup/compact", "internal/backup/owner",
