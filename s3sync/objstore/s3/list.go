@@ -99,11 +99,35 @@ func (s *Store) pages(ctx context.Context, prefix string, in *s3.ListObjectsV2In
 			return err
 		}
 		token := aws.ToString(page.NextContinuationToken)
+		if token == "" { // some servers send none, but honor StartAfter
+			if after := pageEnd(in, page); after > aws.ToString(in.StartAfter) {
+				in.StartAfter, in.ContinuationToken = &after, nil
+				continue
+			}
+		}
 		if token == "" || tokens[token] {
 			return block.Errorf(block.Unavailable, "%s: %s: the listing is incomplete, and the server sent no new continuation token", s, doing)
 		}
 		tokens[token], in.ContinuationToken, in.MaxKeys = true, &token, aws.Int32(objstore.MaxListed)
 	}
+}
+
+// pageEnd returns the name after which a listing continues, or "" for an empty page. A listing of
+// directories skips the rest of the last one.
+func pageEnd(in *s3.ListObjectsV2Input, page *s3.ListObjectsV2Output) (end string) {
+	note := func(name string) {
+		if dir, _, below := strings.Cut(strings.TrimPrefix(name, *in.Prefix), "/"); below && in.Delimiter != nil {
+			name = max(name, *in.Prefix+dir+"/~") // "~" sorts after every character of a key
+		}
+		end = max(end, name)
+	}
+	for _, p := range page.CommonPrefixes {
+		note(aws.ToString(p.Prefix))
+	}
+	for _, o := range page.Contents {
+		note(aws.ToString(o.Key))
+	}
+	return end
 }
 
 // stat looks an object up by listing. Unlike a bare 404, a listing can only come from the store.

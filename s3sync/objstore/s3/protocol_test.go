@@ -71,7 +71,8 @@ func TestK41ListFollowsTokens(t *testing.T) {
 		"empty pages":       {pages: pages{"": listing("1"), "1": listing("2", "p/a"), "2": listing("3"), "3": listing("", "p/b")}, want: "a b"},
 		"empty last page":   {pages: pages{"": listing("1", "p/a"), "1": listing("")}, want: "a"},
 		"foreign names":     {pages: pages{"": listing("1", "p/a b", "p/@x"), "1": listing("", "p/c")}, want: "c"},
-		"no token":          {pages: pages{"": listing("-", "p/a")}, kind: block.Unavailable},
+		"no token, no keys": {pages: pages{"": listing("-")}, kind: block.Unavailable},
+		"no token, stuck":   {pages: pages{"": listing("-", "p/a")}, kind: block.Invalid},
 		"token cycle":       {pages: pages{"": listing("1"), "1": listing("2"), "2": listing("1")}, kind: block.Unavailable},
 		"unordered":         {pages: pages{"": listing("", "p/b", "p/a")}, kind: block.Invalid},
 		"unordered pages":   {pages: pages{"": listing("1", "p/b"), "1": listing("", "p/a")}, kind: block.Invalid},
@@ -91,6 +92,24 @@ func TestK41ListFollowsTokens(t *testing.T) {
 		if got := strings.Join(keys, " "); got != c.want || more || block.KindOf(err) != c.kind {
 			t.Errorf("%s: got %q, more %v, %v; want %q, kind %v", name, got, more, err, c.want, c.kind)
 		}
+	}
+}
+
+// TestK41ListWithoutTokens uses a server that sends one key a page, and ignores delimiters.
+func TestK41ListWithoutTokens(t *testing.T) {
+	keys := []string{"p/a/1", "p/a/2", "p/b/1", "p/c"}
+	s := serve(t, clock.Real(), func(w http.ResponseWriter, r *http.Request) {
+		if i := slices.IndexFunc(keys, func(k string) bool { return k > r.URL.Query().Get("start-after") }); i < len(keys)-1 {
+			fmt.Fprint(w, listing("-", keys[i]))
+		} else {
+			fmt.Fprint(w, listing("", keys[i]))
+		}
+	})
+	if found, more, err := s.List(t.Context(), "", ""); err != nil || more || len(found) != len(keys) {
+		t.Errorf("List: %v, more %v, %v", found, more, err)
+	}
+	if dirs, err := objstore.Dirs(t.Context(), s, ""); err != nil || !slices.Equal(dirs, []string{"a", "b"}) {
+		t.Errorf("Dirs: %q, %v", dirs, err)
 	}
 }
 
