@@ -16,7 +16,7 @@ import (
 )
 
 // predecessorsTimeout bounds how long a change of holders waits for the backup store.
-const predecessorsTimeout = time.Minute
+const predecessorsTimeout = 30 * time.Second
 
 // hasBackup reports whether the cluster is known to have a backup store.
 func hasBackup(ctx context.Context, m *metadata.Client) bool {
@@ -24,17 +24,18 @@ func hasBackup(ctx context.Context, m *metadata.Client) bool {
 	return err == nil && settingOf(settings, setting.Backup.Name).Text != ""
 }
 
-// forPredecessors calls run if v may have replaced other volumes. The change to v itself has succeeded,
-// so a failure is only a warning.
+// forPredecessors calls run if the cluster has a backup. Only the store knows whether v has replaced
+// other volumes: v.Origin goes when nothing needs it. The change to v itself has succeeded, so a
+// failure is only a warning.
 func forPredecessors(ctx context.Context, c *cli.Context, m *metadata.Client, v *metadata.Volume, run func(context.Context, *restore.Client) error) {
 	ctx, cancel := context.WithTimeout(ctx, predecessorsTimeout)
 	defer cancel()
-	if v.Origin == nil || !hasBackup(ctx, m) {
+	if !hasBackup(ctx, m) {
 		return
 	}
 	err := runBackup(ctx, c, m, func(ctx context.Context, _ *cli.Context, r *restore.Client) error { return run(ctx, r) })
 	if err != nil {
-		fmt.Fprintf(c.App.ErrWriter, "warning: snapshots from before volume %s was restored keep their key holders, because the backup could not be read: %v\n", v.Name, err)
+		fmt.Fprintf(c.App.ErrWriter, "warning: if volume %s was ever rolled back or restored, its older snapshots keep their key holders, because the backup could not be read: %v\n", v.Name, err)
 	}
 }
 

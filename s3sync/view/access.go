@@ -1,8 +1,10 @@
 package view
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -51,7 +53,19 @@ func (v Volume) say(ctx context.Context, folder string, number uint64, text []by
 	if len(found) == 0 {
 		return block.Errorf(block.NotFound, "%s has nothing of volume %v", v.Store, v.ID)
 	}
-	return objstore.Ensure(ctx, v.Store, objstore.Key(fmt.Sprintf("%s%016x", v.saidKey(folder), ^number)), text)
+	key := objstore.Key(fmt.Sprintf("%s%016x", v.saidKey(folder), ^number))
+	if err := v.Store.Put(ctx, key, text); !errors.Is(err, block.Exists) {
+		return err
+	}
+	// A number always stands for the same text, so an object that differs is damaged.
+	there, err := v.Store.Get(ctx, key, 0, block.ByteCount(len(text)))
+	if err == nil && bytes.Equal(there, text) || err != nil && !Unreadable(err) {
+		return err
+	}
+	if err := v.Store.Delete(ctx, key); err != nil {
+		return err
+	}
+	return objstore.Ensure(ctx, v.Store, key, text)
 }
 
 // lastSaid returns the newest object that say has stored in a directory, or the zero Object.

@@ -42,13 +42,13 @@ func (v *Volume) Summary() Summary {
 }
 
 // Outdated reports whether the cluster published a newer record than the one that was read (K40).
-// The records of excluded volumes are not kept up to date.
+// An excluded volume may have no record.
 func (v *Volume) Outdated() bool {
 	s := v.Summary()
 	if v.Record == nil {
 		return v.Entry != nil && !s.Excluded
 	}
-	return v.Record.Fallback != nil || v.Record.Revision < s.Revision && !s.Excluded
+	return v.Record.Fallback != nil || v.Record.Revision < s.Revision
 }
 
 // rank orders claims to a name; the lowest wins.

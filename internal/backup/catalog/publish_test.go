@@ -201,6 +201,25 @@ func TestK40UnreadableObjectFallsBack(t *testing.T) {
 	}
 }
 
+func TestK34PublishRepairsListsAndKeys(t *testing.T) {
+	c := newCluster(t, "db")
+	v := &c.change(0).Volume
+	v.Keys, v.Access = wrappedKeys(1), &metadata.Access{Number: 1, Clients: []metadata.Allowed{{Client: "web1"}}}
+	c.publish()
+	c.store.Change(c.keys("/access/")[0], func(b []byte) []byte { return b[:3] })
+	c.store.Change(c.keys("/keys/")[0], flipBit)
+	c.change(0)
+	c.publish()
+	if list, err := c.at(0).Access(t.Context()); err != nil || len(list.Clients) != 1 {
+		t.Errorf("list %+v, %v", list, err)
+	}
+	wrapped, err := c.at(0).LastKeys(t.Context())
+	testutil.Must(t, err)
+	if keys, err := metadata.DecodeKeys(wrapped); err != nil || !keys.Equal(v.Keys) {
+		t.Errorf("keys %+v, %v", keys, err)
+	}
+}
+
 func TestK34SupersededObjectsArePruned(t *testing.T) {
 	for ownership, want := range map[record.Ownership][2]int{record.Owned: {3, 8}, record.Conflict: {20, 20}} {
 		c := newCluster(t, "db")

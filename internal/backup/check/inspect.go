@@ -10,6 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -71,10 +72,13 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 // comparePublished asks for another publication if the store has lost a part of the last one (K34).
 func (x *inspection) comparePublished(ctx context.Context) error {
 	r := &x.record
-	if r.Published < r.Revision || r.State == record.Purged || x.found.End == (record.Head{}) {
+	if r.Published < r.Revision || r.State == record.Purged {
 		return nil
 	}
 	stored, err := catalog.Describe(ctx, x.at)
+	if errors.Is(err, block.NotFound) && x.found.End == (record.Head{}) {
+		return nil // an excluded volume without packs has no record
+	}
 	if err != nil && !view.Unreadable(err) {
 		return err
 	}
@@ -85,6 +89,14 @@ func (x *inspection) comparePublished(ctx context.Context) error {
 	}
 	for _, s := range r.Snapshots {
 		x.found.Republish = x.found.Republish || !names[s.Name] && !slices.Contains(x.found.Lost, s.Point.Number)
+	}
+	if !x.found.Republish && stored.Keys > 0 {
+		wrapped, err := x.at.LastKeys(ctx)
+		if err != nil && !view.Unreadable(err) {
+			return err
+		}
+		keys, err := metadata.DecodeKeys(wrapped)
+		x.found.Republish = err != nil || keys == nil || keys.Revision < stored.Keys
 	}
 	if x.found.Republish || stored.Access == 0 {
 		return nil

@@ -101,14 +101,15 @@ func (c *Client) addHolder(ctx context.Context, e encryptedBackup, h holder.Hold
 	if v.Keys, err = holder.Add(ctx, &v, data, h); err != nil {
 		return v, err
 	}
-	if err := catalog.PutKeys(ctx, e.At, v.Keys); err != nil {
+	// Unlocking may have waited for a passphrase.
+	stored, err := e.Keys(ctx)
+	if err == nil && stored != nil && stored.Revision >= v.Keys.Revision {
+		err = block.Errorf(block.Stale, "another command has just changed the keys of volume %s. Try again", v.Name)
+	}
+	if err != nil {
 		return v, err
 	}
-	stored, err := e.Keys(ctx)
-	if err == nil && !v.Keys.Equal(stored) {
-		err = block.Errorf(block.Stale, "another command has changed the keys of volume %s at the same time. Try again", v.Name)
-	}
-	return v, err
+	return v, catalog.PutKeys(ctx, e.At, v.Keys)
 }
 
 // mayChangeKeys refuses if a cluster may still publish keys of the volume, which would compete with the new ones.
