@@ -221,7 +221,12 @@ func TestK23StoreIsEmptied(t *testing.T) {
 	s.forget("/log/")
 	s.some(s.w, 50)
 	s.snapshot("three")
-	h, names := s.history(), s.names()
+	h := s.history()
+	// The cluster may have published the first snapshot again, but its number must not be reused.
+	names := slices.DeleteFunc(s.names(), func(n view.Named) bool {
+		_, err := h.Numbered(n.Moment)
+		return n.Name == "lost" && errors.Is(err, block.NotFound)
+	})
 	if len(names) != 3 {
 		t.Errorf("%d snapshots", len(names))
 	}
