@@ -49,6 +49,9 @@ type entry struct {
 	record.Record // without Generation and Cloned, which view fills in
 	// volume is what describe keeps of the volume. It is nil once a purged volume is published.
 	volume *metadata.Volume
+	// saved is a purged volume's encoded record, kept from one Save to the next. There may be very
+	// many, and no command is applied during a Save. touch clears it.
+	saved []byte
 }
 
 type set map[block.VolumeID]struct{}
@@ -103,6 +106,7 @@ func (l *Ledger) SetClock(now time.Time) { l.now = now }
 // touch brings the indexes up to date after a record has changed.
 func (l *Ledger) touch(e *entry) {
 	id, present := e.Volume, l.entries[e.Volume] == e
+	e.saved = nil
 	l.existing.put(id, present && e.State != record.Purged)
 	l.unpublished.put(id, present && e.unpublished())
 	l.unadopted.put(id, present && e.Adopted != l.generation)

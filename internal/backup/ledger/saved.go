@@ -12,7 +12,8 @@ import (
 )
 
 // Save passes the ledger to put as encoded records: a header, then one per volume by id. The same
-// ledger gives the same bytes. put must not keep them.
+// ledger gives the same bytes. put must not keep them. Save may run beside readers, but not beside
+// another Save.
 func (l *Ledger) Save(put func([]byte)) error {
 	var buf []byte
 	write := func(s *pb.Saved) (err error) {
@@ -27,12 +28,19 @@ func (l *Ledger) Save(put func([]byte)) error {
 	}
 	for _, id := range l.IDs(block.VolumeID{}) {
 		e := l.entries[id]
+		if e.saved != nil {
+			put(e.saved)
+			continue
+		}
 		r := e.PB()
 		if e.State == record.Purged && e.volume != nil {
 			r.Last = metadata.VolumeToPB(*e.volume)
 		}
 		if err := write(&pb.Saved{Body: &pb.Saved_Record{Record: r}}); err != nil {
 			return err
+		}
+		if e.State == record.Purged {
+			e.saved = slices.Clone(buf)
 		}
 	}
 	return nil
