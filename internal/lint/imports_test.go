@@ -142,7 +142,7 @@ func hasPrefix(prefixes []string, imp string) bool {
 
 // plainUses are packages that are not pure, of which pure packages use what
 // is: assertions, rules that are broken on purpose, buffers as bytes, commands and results.
-var plainUses = []string{"internal/invariant", "internal/mutant", "internal/slab", "metadata", "metadata/metadatapb"}
+var plainUses = []string{"internal/backup/backuppb", "internal/invariant", "internal/mutant", "internal/slab", "metadata", "metadata/metadatapb"}
 
 // checkPlaces finds places of packages that are not there.
 func checkPlaces(places map[string]place, packages []listed) []string {

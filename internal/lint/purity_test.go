@@ -12,7 +12,7 @@ import (
 )
 
 // pureStandard are the packages of the standard library that a pure package
-// may import. time is among them for its plain values only.
+// may import. time is among them for its Duration only.
 var pureStandard = []string{
 	"bufio", "bytes", "cmp", "container/heap", "container/list", "crypto/aes", "crypto/cipher", "encoding", "encoding/binary", "encoding/hex", "errors",
 	"fmt", "hash", "hash/crc32", "io", "iter", "maps", "math", "math/bits", "regexp", "slices", "sort", "strconv", "strings",
@@ -21,7 +21,7 @@ var pureStandard = []string{
 
 // pureTime are the names of package time that read no clock.
 var pureTime = []string{
-	"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "Unix", "ParseDuration", "Time",
+	"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "Unix", "ParseDuration",
 }
 
 // clockReaders are the names of package time that do.
@@ -60,8 +60,9 @@ func checkPurity(places map[string]place, files []*source) []string {
 			case *ast.SendStmt:
 				say(n.Pos(), "a send", "give outputs as results")
 			case *ast.SelectorExpr:
-				if isPackage(n.X, "time") && !slices.Contains(pureTime, n.Sel.Name) {
-					say(n.Pos(), "time."+n.Sel.Name, "take the time as an argument; time.Duration and time.Time are plain values")
+				date := n.Sel.Name == "Time" && places[s.pkg].dates
+				if isPackage(n.X, "time") && !slices.Contains(pureTime, n.Sel.Name) && !date {
+					say(n.Pos(), "time."+n.Sel.Name, "take the time as an argument; only time.Duration is a plain value")
 				}
 			}
 			return true
@@ -98,7 +99,7 @@ func TestTreePurity(t *testing.T) { report(t, checkPurity(table, tree(t))) }
 func TestTreeClock(t *testing.T) { report(t, checkClock(table, tree(t))) }
 
 func TestRulePurity(t *testing.T) {
-	places := map[string]place{"brain": {pure: true}, "shell": {}}
+	places := map[string]place{"brain": {pure: true}, "diary": {pure: true, dates: true}, "shell": {}}
 	check := func(path, body string) []string {
 		return checkPurity(places, snippet(t, path, "package x\n"+body))
 	}
@@ -111,6 +112,7 @@ func TestRulePurity(t *testing.T) {
 	bites(t, check("brain/a.go", "import \"time\"\nvar t0 = time.Now()"), "time.Now")
 	bites(t, check("brain/a.go", "import \"time\"\nvar t time.Time"), "time.Time")
 	bites(t, check("brain/a.go", "import \"time\"\nconst d time.Duration = 2 * time.Second"))
+	bites(t, check("diary/a.go", "import \"time\"\nvar t time.Time = time.Now()"), "time.Now")
 	bites(t, check("brain/a_test.go", "func f() { go f() }"))
 	bites(t, check("shell/a.go", "func f() { go f() }"))
 }

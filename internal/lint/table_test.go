@@ -22,6 +22,9 @@ type place struct {
 	// pure: no clock, randomness, goroutines, channels, locks, files,
 	// network or logger: the same input gives the same output for ever.
 	pure bool
+	// dates: a pure package whose subject is wall-clock time may hold the
+	// time.Time values that it is given. It still reads no clock.
+	dates bool
 	// typed: no naked uint64 or int64 in what it exports.
 	typed bool
 	// why is the reason for the package's place, shown with a finding.
@@ -167,14 +170,14 @@ var table = map[string]place{
 	"s3sync/pack": {level: 1, may: []string{"internal/block", "s3sync/objstore", "s3sync/packpb"}, third: []string{protobufPath, zstdPath}, noFiles: true, noClock: true, typed: true,
 		why: "the backup's format knows neither what stores it nor who writes it"},
 	"internal/backup/backuppb": {level: 1, may: []string{"metadata/metadatapb"}, third: []string{grpcPath, protobufPath}, why: "generated"},
-	"internal/backup/record": {level: 1, may: []string{"internal/backup/backuppb", "internal/block", "internal/mutant", "metadata"}, pure: true,
+	"internal/backup/record": {level: 1, may: []string{"internal/backup/backuppb", "internal/block", "internal/mutant", "metadata"}, pure: true, dates: true,
 		why: "the metadata service and its clients share these types"},
 	"internal/backup/client": {level: 1, may: []string{"internal/backup/backuppb", "internal/backup/record", "internal/block", "metadata", "s3sync/pack"}, noFiles: true, noClock: true, typed: true,
 		why: "gateways and commands reach the backup records in one way"},
 
 	// Level 2: what uses the level below it.
 	"internal/backup/ledger": {level: 2, may: []string{"internal/backup/backuppb", "internal/backup/record", "internal/block", "internal/mutant", "metadata"},
-		third: []string{protobufPath}, pure: true, typed: true,
+		third: []string{protobufPath}, pure: true, dates: true, typed: true,
 		why: "every replica must reach the same backup records, and tasks and health follow from them"},
 	"metadata/state": {level: 2, may: []string{"internal/backup/ledger", "internal/backup/record", "internal/block", "internal/invariant", "internal/mutant", "metadata", "metadata/metadatapb", "metadata/setting"},
 		third: []string{protobufPath}, pure: true, typed: true,

@@ -1,3 +1,6 @@
 // Package backuppb is generated from backup.proto, which defines the Backups service and the
-// backup records in the Raft log and in snapshots. Run gen.sh after changing it.
+// backup records in the Raft log and in snapshots.
+//
+// Package record has the Go types and documents the fields. The messages are stored, so fields are
+// only ever added. Run gen.sh after changing them.
 package backuppb

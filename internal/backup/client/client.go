@@ -1,14 +1,3 @@
-// Package client calls the Backups service of the metadata leader.
-//
-// Every call may be repeated. Besides the error kinds of metadata.Client, the calls share these:
-//
-//	Version   the cluster is below record.Level; Cluster and Poll return Active false instead
-//	Stale     the generation or the record has changed since it was read: read it again
-//	Fenced    another session or compactor has taken over
-//	Behind    something must happen first, such as a fresh token or the adoption: try again after it
-//	Held      an operator or another holder is in the way: a conflict, a foreign writer, a deletion
-//	          under way, a gateway that has the volume, or a clone that needs the backup
-//	NotFound  there is no record, or the restore point may have been dropped
 package client
 
 import (
