@@ -141,7 +141,7 @@ func recordOf(ctx context.Context, at view.Volume, x *record.Changed) (*Record, 
 	}
 	previous, err := Describe(ctx, at)
 	if view.Unreadable(err) || err == nil && previous.Fallback != nil { // outdated settings must not look current
-		return r, nil
+		return r, nil //nolint:nilerr // the new record replaces the unreadable one
 	}
 	if err != nil {
 		return nil, err

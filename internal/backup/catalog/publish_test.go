@@ -134,7 +134,7 @@ func TestK34PublishStoresTheWholeVolume(t *testing.T) {
 		Size: block.GiB, GroupSize: block.MiB, MaxSize: block.TiB, Copies: 6, WriteQuorum: 4, ReadQuorum: 3, Owner: "web", IOPS: 500, Bandwidth: block.MiB,
 		Origin: &catalog.Origin{Volume: catalog.ID{2}, Time: when}, Access: 4, Keys: 3,
 	}
-	if got := c.describe(0); !reflect.DeepEqual(got, want) {
+	if got := c.describe(0); !reflect.DeepEqual(got, want) { //nolint:govet // deepequalerrors: Fallback is nil in both
 		t.Errorf("record %+v, want %+v", got, want)
 	}
 	got := c.catalog()
