@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
@@ -90,6 +91,7 @@ type Agent struct {
 	// The poll outlives the work, because sessions upload after their volumes are closed.
 	polling, working group
 	wakePoll         signal
+	started          atomic.Bool
 }
 
 // New returns an agent that polls, but takes no tasks before Start. The caller must call Close.
@@ -124,6 +126,7 @@ func New(cfg Config) *Agent {
 
 // Start makes the agent take tasks, and report whether this gateway can use the store.
 func (a *Agent) Start(volumes Volumes) {
+	a.started.Store(true)
 	a.tasks.accept(volumes)
 	a.working.start(a.watchLoop)
 	a.working.start(a.followLoop)
@@ -143,6 +146,9 @@ func (a *Agent) Close(ctx context.Context) {
 	a.Stop()
 	a.archive.Close(ctx)
 	a.polling.stop()
+	if ctx.Err() == nil && a.started.Load() {
+		a.publishLast(ctx)
+	}
 	if ctx.Err() == nil && a.tasks.unreported() { // lets other gateways take the tasks at once
 		ctx, cancel := withTimeout(ctx, a.clock, time.Second)
 		defer cancel()

@@ -246,6 +246,20 @@ func TestK33FailingStoreIsReported(t *testing.T) {
 	})
 }
 
+func TestK34GatewayPublishesWhenItShutsDown(t *testing.T) {
+	withStage(t, func(t *testing.T, s *stage) {
+		s.Create("v", nil)
+		a := s.gateway()
+		s.Sleep(time.Minute + time.Second)
+		_, err := s.Meta.RenameVolume(t.Context(), "v", "renamed")
+		testutil.Must(t, err)
+		a.Close(t.Context())
+		if c, err := catalog.Read(t.Context(), s.Store, s.ID); err != nil || c.Volumes[0].Name != "renamed" {
+			t.Errorf("%+v, %v", c, err)
+		}
+	})
+}
+
 func TestK34LostRecordIsPublishedAgain(t *testing.T) {
 	withStage(t, func(t *testing.T, s *stage) {
 		v := s.Create("v", nil)

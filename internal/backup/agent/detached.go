@@ -24,7 +24,6 @@ const (
 
 // uploadTask opens a detached volume until the store has all of it. Its session then commits that (K33).
 func (a *Agent) uploadTask(ctx context.Context, s objstore.Store, t record.Task, volumes Volumes) error {
-	a.health.await(t.Volume, t.Name, false)
 	if _, err := a.gate.Confirm(ctx, s); err != nil {
 		return err
 	}

@@ -16,9 +16,8 @@ import (
 // infers its work from the store, as the previous release does.
 
 const (
-	// legacyEvery is how often the volumes are listed, and legacyPerVolume what each volume adds to that.
-	legacyEvery     = 10 * time.Second
-	legacyPerVolume = 7 * time.Millisecond
+	// legacyEvery is how often the volumes are listed.
+	legacyEvery = 10 * time.Second
 	// legacyRetry is the mean interval between two attempts to upload the same volume.
 	legacyRetry = time.Minute
 	day         = 24 * time.Hour
@@ -57,7 +56,7 @@ func (a *Agent) legacyLoop(ctx context.Context, volumes Volumes) {
 		if err != nil {
 			continue
 		}
-		wait = legacyEvery + legacyPerVolume*time.Duration(len(all))
+		wait = legacyEvery + listPerVolume*time.Duration(len(all))
 		if err := lists.Publish(ctx, p.Store, a.cfg.Cluster, all); err != nil && ctx.Err() == nil {
 			a.log.Warn("cannot store the access lists and keys of volumes with their backup", "err", err)
 		}

@@ -21,6 +21,9 @@ import (
 // patience is how long a task repeats a request that the store fails.
 const patience = time.Minute
 
+// lastPublishWithin bounds how long a publication delays a shutdown.
+const lastPublishWithin = 3 * time.Second
+
 // ErrNotBackedUp matches the errors for a cluster without a backup, and for a volume that is left out of it.
 var ErrNotBackedUp = errors.New("not backed up")
 
@@ -49,6 +52,10 @@ func (a *Agent) patient(s objstore.Store) objstore.Store {
 
 func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, volumes Volumes) error {
 	p, err := a.usablePlan()
+	if p.Unable != nil {
+		a.health.block() // the watch reports it, once for all tasks
+		return nil
+	}
 	if errors.Is(err, ErrNotBackedUp) || err == nil && !owner.Uses(c, p.Store) {
 		return block.Errorf(block.Stale, "the backup store has changed")
 	}
@@ -95,6 +102,24 @@ func (a *Agent) publish(ctx context.Context, s objstore.Store, c record.Cluster)
 		}
 	}
 	return catalog.Publish(ctx, a.records, s, c.Generation)
+}
+
+// publishLast publishes pending changes when a gateway shuts down, since it may be the last one.
+func (a *Agent) publishLast(ctx context.Context) {
+	if c, _ := a.state.get(); !c.Active || c.Address == "" || a.health.unusable() {
+		return
+	}
+	ctx, cancel := withTimeout(ctx, a.clock, lastPublishWithin)
+	defer cancel()
+	asking, done := withTimeout(ctx, a.clock, time.Second)
+	c, err := a.records.Cluster(asking)
+	done()
+	if err != nil || c.Ownership != record.Owned || c.Revision <= c.Published {
+		return
+	}
+	if p, err := a.usablePlan(); err == nil && owner.Uses(c, p.Store) {
+		_ = a.publish(ctx, p.Store, c) // otherwise it stays owed
+	}
 }
 
 // survey reports the volumes that have objects in the store, so that unknown backups are adopted (K37).

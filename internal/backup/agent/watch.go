@@ -32,11 +32,16 @@ const (
 	storeFailsFor = 20 * time.Second
 	// awaitedFor is how many rounds of watchEvery a detached volume counts as waiting after an attempt.
 	awaitedFor = 30
+	// listPerVolume spaces out listings of all volumes, which every gateway makes: by 30 seconds for 4,096.
+	listPerVolume = 7 * time.Millisecond
 )
 
 // health is this gateway's view of the store.
 type health struct {
 	wake signal
+	// Only watchLoop uses these. See Agent.owing.
+	owing      []awaited
+	owingUntil time.Duration
 
 	mu       sync.Mutex
 	blocked  bool   // the store is unusable for all volumes
@@ -47,7 +52,7 @@ type health struct {
 	logged   map[record.TaskKind]string // the last failure that was logged
 }
 
-// awaited is a detached volume whose upload this gateway has tried and not finished.
+// awaited is a detached volume that waits for the store. Below record.Level, the gateway tracks them itself.
 type awaited struct {
 	name   string
 	absent bool // the store has nothing of it, and no record says so
@@ -74,6 +79,13 @@ func (h *health) suspectStore() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.suspect = true
+}
+
+// block stops taking tasks until the watch finds the store usable.
+func (h *health) block() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.blocked = true
 }
 
 func (h *health) unusable() bool {
@@ -177,6 +189,9 @@ func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string
 		trouble, all = blocked, true
 	}
 	c, _ := a.state.get()
+	if all && c.Active {
+		detached = a.owing(ctx)
+	}
 	nameAbsent := trouble == nil && !c.Active && p.Store != nil && !p.Spare
 	for _, v := range detached {
 		if (all || v.absent && nameAbsent) && !slices.Contains(names, v.name) {
@@ -184,6 +199,26 @@ func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string
 		}
 	}
 	return names, trouble
+}
+
+// owing returns the detached volumes whose last writes the store may lack, according to their records.
+func (a *Agent) owing(ctx context.Context) []awaited {
+	h := &a.health
+	if now := a.clock.Elapsed(); now >= h.owingUntil {
+		ctx, cancel := withTimeout(ctx, a.clock, metadataTimeout)
+		defer cancel()
+		all, err := a.cfg.Metadata.Volumes(ctx)
+		if err != nil {
+			return h.owing
+		}
+		h.owing, h.owingUntil = nil, now+listPerVolume*time.Duration(len(all))
+		for i := range all {
+			if v := &all[i]; v.Backup != nil && v.Backup.State != metadata.BackupComplete && !v.Leased && !v.Deleting && v.PGs > 0 {
+				h.owing = append(h.owing, awaited{name: v.Name})
+			}
+		}
+	}
+	return h.owing
 }
 
 // ofOneVolume reports whether an error says nothing about the store as a whole.
