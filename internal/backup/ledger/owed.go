@@ -96,7 +96,7 @@ func (s *Scheduler) owes(env *Env, k key) (wait time.Duration, owed bool) {
 
 func (s *Scheduler) clusterOwes(env *Env, kind record.TaskKind) (time.Duration, bool) {
 	l := env.Ledger
-	switch kind { //nolint:exhaustive // the other kinds concern volumes
+	switch kind {
 	case record.TaskClaim:
 		return 0, l.ownership == record.Claiming
 	case record.TaskToken:
@@ -126,7 +126,7 @@ func (s *Scheduler) volumeOwes(env *Env, e *entry, kind record.TaskKind) (time.D
 	l := env.Ledger
 	active := e.Deletion == record.NotDeleting && e.Foreign == (record.Pack{})
 	uploads := active && e.State == record.Live && !e.excluded()
-	switch kind { //nolint:exhaustive // the other kinds concern the cluster
+	switch kind {
 	case record.TaskCheck:
 		return checkDue(env, e)
 	case record.TaskRepair:

@@ -375,7 +375,7 @@ func needsToken(kind record.TaskKind) bool {
 
 // allowed reports whether the state of the store lets tasks of a kind run.
 func (s *Scheduler) allowed(l *Ledger, kind record.TaskKind) bool {
-	switch kind { //nolint:exhaustive // the others need the store to be owned
+	switch kind {
 	case record.TaskClaim, record.TaskToken:
 		return true
 	case record.TaskPublish:
@@ -429,7 +429,7 @@ func (s *Scheduler) able(env *Env, k key, gateway metadata.GatewayID, keys bool)
 	if a := s.attempts[k]; a != nil && a.unable[gateway].within(env.Elapsed, unableFor) {
 		return false
 	}
-	switch e := env.Ledger.entries[k.volume]; k.kind { //nolint:exhaustive // any gateway can do the others
+	switch e := env.Ledger.entries[k.volume]; k.kind {
 	case record.TaskRepair:
 		return e.volume.Gateway == gateway
 	case record.TaskUpload:
