@@ -121,13 +121,16 @@ func (w *walker) back(s source) (log []Listed, gone pack.Name, err error) {
 	for s != sourceOf(w.base) {
 		oldest := log[len(log)-1]
 		p, err := w.open(oldest)
-		if err != nil && !Unreadable(err) {
+		if Unreadable(err) {
+			return nil, oldest.Name, nil
+		}
+		if err != nil {
 			return nil, pack.Name{}, err
 		}
-		if err == nil && p.Follows == w.base {
+		if p.Follows == w.base {
 			break
 		}
-		if err != nil || p.Follows.Epoch >= s.epoch || p.Follows.Number == 0 || chain.Covers(w.base, p.Follows) {
+		if p.Follows.Epoch >= s.epoch || p.Follows.Number == 0 || chain.Covers(w.base, p.Follows) {
 			return nil, oldest.Name, nil
 		}
 		s = sourceOf(p.Follows)
