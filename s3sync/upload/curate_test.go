@@ -20,11 +20,11 @@ func TestK36AttachedVolumeExpiresWithoutWrites(t *testing.T) {
 		detached := s.expectCurrent()
 		s.reopen(g)
 		s.snapshot(g) // commits the head, which the fake cluster does not do by itself
-		time.Sleep(23 * time.Hour)
+		<-s.clock.After(23 * time.Hour)
 		if n := len(s.history().Moments()); n < 5 {
 			s.Errorf("%d restore points remain within retention", n)
 		}
-		time.Sleep(50 * time.Hour)
+		<-s.clock.After(50 * time.Hour)
 		s.expectCurrent()
 		if first, packs := s.history().Moments()[0], len(s.logKeys()); first.Number <= detached.Number || packs != 1 {
 			s.Errorf("%d log packs remain, and restore points from %d on; those up to %d have expired", packs, first.Number, detached.Number)
