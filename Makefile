@@ -120,7 +120,7 @@ soak: test-soak crash sim torture ## as root, for about an hour: test-soak, cras
 
 .PHONY: test-soak
 test-soak: deps ## the tests with the build tag soak
-	@scripts/s3-servers || true # only TestK41RealServers fails without them
+	@scripts/store-servers || true # only TestK41RealServers fails without them
 	$(SOAK) -p 1 -count=1 -timeout 60m $$(scripts/tagged soak)
 
 # Metadata members, what crosses the test of a torture, and an emulated guest have to be in time. What only computes
@@ -228,9 +228,9 @@ VERSITYGW         := $(SEXTANT_CACHE)/bin/versitygw-$(VERSITYGW_VERSION)
 # It runs the tests of integration/backup, which need versitygw.
 test-race: $(VERSITYGW)
 
-.PHONY: s3-servers
-s3-servers: $(VERSITYGW) ## build versitygw; install MinIO, SeaweedFS and Garage with micromamba, unless they are on PATH
-	@scripts/s3-servers
+.PHONY: store-servers
+store-servers: $(VERSITYGW) ## build versitygw; install MinIO, SeaweedFS and Garage with micromamba, unless they are on PATH
+	@scripts/store-servers
 
 .PHONY: backup-check
 backup-check: $(VERSITYGW) ## a minute (SECONDS) of writes over a real S3 server that errs and is away (AWAY); random seconds, snapshots and a lost cluster are restored

@@ -25,14 +25,14 @@ import (
 func findProgram(t *testing.T, name string) string {
 	t.Helper()
 	cache := cmp.Or(os.Getenv("SEXTANT_CACHE"), filepath.Join("..", "..", ".cache"))
-	for _, pattern := range []string{filepath.Join(cache, "bin", name+"-v*"), filepath.Join(cache, "s3-servers", "bin", name)} {
+	for _, pattern := range []string{filepath.Join(cache, "bin", name+"-v*"), filepath.Join(cache, "store-servers", "bin", name)} {
 		if found, _ := filepath.Glob(pattern); len(found) > 0 {
 			return found[len(found)-1]
 		}
 	}
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Fatalf("the S3 server %s is neither in %s nor on PATH; run: make s3-servers", name, cache)
+		t.Fatalf("the S3 server %s is neither in %s nor on PATH; run: make store-servers", name, cache)
 	}
 	return path
 }
