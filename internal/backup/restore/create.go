@@ -259,7 +259,7 @@ func (c *Client) discard(ctx context.Context, v metadata.Volume, name string, ca
 	ctx, cancel := c.cleanupContext(ctx)
 	defer cancel()
 	if err := c.Meta.DeleteVolume(ctx, v.ID.String(), true); err != nil && !errors.Is(err, block.NotFound) {
-		return fmt.Errorf("%w. The incomplete volume %s is left (%v). To remove it, run: sextant volume delete --now %s", cause, v.Name, err, v.Name)
+		return fmt.Errorf("%w. The incomplete volume %s is left (%w). To remove it, run: sextant volume delete --now %s", cause, v.Name, err, v.Name)
 	}
 	return fmt.Errorf("%w. Volume %s was not restored, and nothing was left behind", cause, name)
 }

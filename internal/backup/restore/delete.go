@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
@@ -106,7 +105,8 @@ func (c *Client) readUses(ctx context.Context, cluster block.ClusterID) (*uses, 
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("nothing was deleted, because it is unknown which backups need others: %v", err)
+		// The error must not be Failures, which would say that the command has gone on.
+		return nil, block.Errorf(block.KindOf(err), "nothing was deleted, because it is unknown which backups need others: %s", err.Error())
 	}
 	u := &uses{children: map[block.VolumeID][]Backup{}, origins: map[block.VolumeID][]block.VolumeID{}}
 	for i, b := range all {

@@ -78,7 +78,7 @@ func (c *Client) reportUnreadable(ctx context.Context, b Backup) {
 
 // resolveSnapshot resolves ref.Snapshot. found is false if there is none and ref has a time instead.
 func (c *Client) resolveSnapshot(ctx context.Context, b Backup, ref Ref) (p Point, found bool, err error) {
-	if !ref.Time.IsZero() && metadata.CheckSnapshotName(ref.Snapshot) != nil {
+	if validName := metadata.CheckSnapshotName(ref.Snapshot) == nil; !validName && !ref.Time.IsZero() {
 		return p, false, nil
 	}
 	of, n, err := c.findSnapshot(ctx, b, ref.Volume, ref.Snapshot)
