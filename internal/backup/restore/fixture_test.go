@@ -43,6 +43,7 @@ type fixture struct {
 	*restore.Client
 	t       *testing.T
 	ctx     context.Context //nolint:containedctx // the test's
+	clock   clock.Clock
 	level   uint32
 	store   addressed
 	leader  *raftnode.Standalone
@@ -70,6 +71,7 @@ var bothLevels = []uint32{record.Level - 1, state.Version}
 func newFixture(t *testing.T, level uint32) *fixture {
 	f := &fixture{t: t, ctx: t.Context(), level: level, store: addressed{memstore.New()}, said: &messages{}}
 	st, now := state.New(), bubbleClock{clock.Real(), time.Now()}
+	f.clock = now
 	entry, err := state.Encode(&metadatapb.Command{Body: &metadatapb.Command_InitCluster{InitCluster: &metadatapb.InitCluster{Cluster: clusterA[:], Level: level}}})
 	f.must(err)
 	f.must(st.Apply(1, entry).Err)
@@ -111,7 +113,7 @@ func (f *fixture) set(name, value string) {
 
 // pass lets time pass, with all nodes up.
 func (f *fixture) pass(d time.Duration) {
-	time.Sleep(d)
+	<-f.clock.After(d)
 	for i := range 6 {
 		h := metadata.Heartbeat{Node: block.NodeID(fmt.Sprint("n", i)), Disk: block.DiskID{byte(i + 1)}, Boot: 1, Capacity: block.TiB, Level: metadata.Level}
 		_, err := f.leader.Heartbeat(f.ctx, metadata.HeartbeatToPB(h))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -83,7 +84,8 @@ func TestK40ListOfAHundredVolumes(t *testing.T) {
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		s.Before = func(memstore.Request) error { time.Sleep(30 * time.Millisecond); return nil }
+		virtual := bubbleClock{clock.Real(), time.Now()}
+		s.Before = func(memstore.Request) error { <-virtual.After(30 * time.Millisecond); return nil }
 		c, _ := storeClient(s)
 		began := time.Now()
 		all, err := c.List(t.Context())
