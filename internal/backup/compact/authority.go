@@ -10,6 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/keep"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -66,7 +67,8 @@ func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 	if policy == (keep.Policy{}) {
 		policy = keep.DefaultPolicy
 	}
-	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Hold: !c.Adopted}, nil
+	hold := !c.Adopted && !mutant.On(mutant.ExpireBeforePinsRebuilt)
+	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Hold: hold}, nil
 }
 
 // Floor implements expiry.Authority.

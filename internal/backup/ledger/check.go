@@ -80,7 +80,7 @@ func (l *Ledger) checkHead(e *entry, end record.Head, adopting bool) {
 		if none && !e.Claimed {
 			e.Damage = nil // it was in another store
 		}
-	case verdict == record.Followable && !none:
+	case verdict == record.Followable && !none && (adopting || !e.legacyMayCutOff(end.Pack)):
 		l.raiseHead(e, end)
 	}
 }

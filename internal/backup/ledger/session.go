@@ -179,11 +179,17 @@ func (l *Ledger) advance(e *entry, seen record.Pack, opened block.VolumeEpoch, h
 		return block.Errorf(block.Stale, "the backup of volume %s has changed in the meantime; try again", e.label())
 	case e.Deletion != record.NotDeleting:
 		return block.Errorf(block.NotFound, "the backup of volume %s is being deleted", e.label())
-	case l.judgePack(e, h.Pack) != record.Followable:
+	case l.judgePack(e, h.Pack) != record.Followable, e.legacyMayCutOff(h.Pack):
 		return block.Errorf(block.Invalid, "pack %v of volume %s does not continue the history that ends at %v", h.Pack, e.label(), e.Head.Pack)
 	}
 	l.raiseHead(e, h)
 	return nil
+}
+
+// legacyMayCutOff reports whether p is from before the opening of an older gateway that still has the
+// volume. Such a gateway does not commit which pack it follows, and may not have seen p (K9).
+func (e *entry) legacyMayCutOff(p record.Pack) bool {
+	return e.State == record.Live && writable(e.volume) && e.Opened <= e.Legacy && p.Epoch < e.Opened && e.SessionOpening < e.Opened
 }
 
 // foreign handles a pack of an unknown writer (K31).
