@@ -303,7 +303,7 @@ func (s *session) due() bool {
 func (s *session) idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.idleLocked()
+	return s.idleLocked() && !s.mu.incomplete // nothing wakes the session when a fill ends
 }
 
 func (s *session) idleLocked() bool {

@@ -34,6 +34,7 @@ func (s *session) momentLocked() bool {
 // pointLocked makes a restore point of the records that were taken up to a cut, if one is due.
 func (s *session) pointLocked(cut volume.Cut, at time.Time) {
 	j := s.mu.journal
+	j.Below(s.below(cut.Origin)) // the end of a fill can make a complete point due without any write
 	wanted := s.mu.taking.asked != 0 && s.mu.taking.moment == 0
 	if j.Quiet() && !wanted && !s.mu.repairs.due {
 		if s.idleLocked() && len(s.mu.flights) == 0 {
@@ -47,7 +48,6 @@ func (s *session) pointLocked(cut volume.Cut, at time.Time) {
 	if !j.Drafted() {
 		s.mu.began = cut.Wall
 	}
-	j.Below(s.below(cut.Origin))
 	m := j.Moment(cut.Now, at, cut.UpTo, cut.Size)
 	s.mu.moment, s.mu.newest, s.mu.repairs.due = m.Number, cut.Wall, false
 	if wanted {
