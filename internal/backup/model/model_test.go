@@ -1,0 +1,122 @@
+//go:build !race
+
+package model
+
+import (
+	"flag"
+	"fmt"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+	"time"
+)
+
+var (
+	firstFlag = flag.Uint64("model.first", 1, "the first seed")
+	countFlag = flag.Int("model.n", 4, "how many seeds to run")
+	timeFlag  = flag.Duration("model.time", 0, "run seeds for this long, instead of -model.n")
+	traceFlag = flag.Bool("model.trace", false, "print the trace of worlds that pass, too")
+)
+
+// outcome is how a world ended.
+type outcome struct {
+	violation *violation
+	trace     func(allRequests bool) string
+	lasted    time.Duration
+}
+
+// simulate runs one world.
+func simulate(t *testing.T, seed uint64, script func(*world)) (o outcome) {
+	t.Helper()
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // goroutines then run in the order in which they were woken
+	defer debug.SetGCPercent(debug.SetGCPercent(800))
+	cryptotest.SetGlobalRandom(t, seed)
+	synctest.Test(t, func(*testing.T) {
+		w := newWorld(seed)
+		defer w.end()
+		defer func() {
+			switch p := recover().(type) {
+			case nil:
+			case violation:
+				o.violation = &p
+			default:
+				o.violation = &violation{"the model can go on", fmt.Sprintf("%v\n%s", p, debug.Stack())}
+			}
+			o.lasted, o.trace = w.now(), w.frozenTrace()
+		}()
+		script(w)
+		w.reap()
+	})
+	return o
+}
+
+// report fails the test if the world has found a violation. again is how to repeat it.
+func (o outcome) report(t *testing.T, again string) {
+	t.Helper()
+	switch v := o.violation; {
+	case v != nil:
+		t.Errorf("%s\nVIOLATED: %s: %s\n\nTo repeat it, with every request in the trace:\n\tgo test ./internal/backup/model %s -model.requests",
+			o.trace(*requestsFlag), v.invariant, shorten(v.text), again)
+	case *traceFlag:
+		t.Log(o.trace(*requestsFlag))
+	}
+}
+
+// TestRandomWorlds runs worlds that are drawn from seeds.
+func TestRandomWorlds(t *testing.T) {
+	began, n, simulated := time.Now(), 0, time.Duration(0)
+	for ; *timeFlag == 0 && n < *countFlag || time.Since(began) < *timeFlag; n++ {
+		seed := *firstFlag + uint64(n)
+		if !t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			o := simulate(t, seed, (*world).random)
+			simulated += o.lasted / 1000
+			o.report(t, fmt.Sprintf("-run TestRandomWorlds -model.first %d -model.n 1", seed))
+		}) && !*allFlag {
+			return
+		}
+	}
+	t.Logf("%d worlds from seed %d, of %d days on average, in %v", n, *firstFlag, simulated/time.Duration(n)*1000/day, time.Since(began).Round(time.Second))
+}
+
+var allFlag = flag.Bool("model.all", false, "go on after a world has failed")
+
+// TestSeedRepeats checks that a seed gives the same trace, request by request.
+func TestSeedRepeats(t *testing.T) {
+	for seed := *firstFlag; seed < *firstFlag+uint64(*repeatFlag); seed++ {
+		first := strings.Split(simulate(t, seed, (*world).random).trace(true), "\n")
+		again := strings.Split(simulate(t, seed, (*world).random).trace(true), "\n")
+		i := 0
+		for i < min(len(first), len(again)) && first[i] == again[i] {
+			i++
+		}
+		if i < len(first) {
+			t.Errorf("seed %d: the traces differ at line %d of %d:\n%s\nagainst\n%s", seed, i+1, len(first),
+				strings.Join(first[max(0, i-4):i+1], "\n"), again[min(i, len(again)-1)])
+		}
+	}
+}
+
+var repeatFlag = flag.Int("model.repeat", 1, "how many seeds TestSeedRepeats runs twice")
+
+// TestClocksStepIndependently checks the assumption that withMonotonic makes about package time.
+func TestClocksStepIndependently(t *testing.T) {
+	before, after := withMonotonic(epoch, time.Second), withMonotonic(epoch.Add(-time.Hour), 3*time.Second)
+	if d := after.Sub(before); d != 2*time.Second {
+		t.Errorf("monotonic difference = %v, want 2s", d)
+	}
+	if d := after.Round(0).Sub(epoch); d != -time.Hour {
+		t.Errorf("wall difference = %v, want -1h", d)
+	}
+}
+
+// TestCases runs the directed cases.
+func TestCases(t *testing.T) {
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			simulate(t, *firstFlag, c.run).report(t, fmt.Sprintf("-run TestCases/%s$ -model.first %d", c.name, *firstFlag))
+		})
+	}
+}
