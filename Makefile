@@ -116,7 +116,7 @@ test: ## every package's tests that need only Go: no root, no other programs
 test-system: deps fmt lint test-alerts test-race test-rest ## as root: lint, race detector, processes, file systems, a guest, short torture, mutants
 
 .PHONY: soak
-soak: test-soak crash sim torture ## as root, for about an hour: test-soak, crash, sim and torture
+soak: test-soak crash sim backup-model torture ## as root, for over an hour: test-soak, crash, sim, backup-model and torture
 
 .PHONY: test-soak
 test-soak: deps ## the tests with the build tag soak
@@ -190,9 +190,9 @@ test-alone: ## the system tests that cannot run under the race detector, one pac
 
 # Each of them keeps one processor busy.
 .PHONY: test-long
-test-long: ## test-crash and test-sim side by side
+test-long: ## test-crash beside test-sim and test-backup-model
 	@$(MAKE) --no-print-directory test-crash & crash=$$!; \
-	$(MAKE) --no-print-directory test-sim; sim=$$?; \
+	$(MAKE) --no-print-directory test-sim test-backup-model; sim=$$?; \
 	wait $$crash && exit $$sim
 
 .PHONY: test-ext4
@@ -264,6 +264,18 @@ sim: ## worlds of N seeds, or for TIME (10m), on CPUS (1), with REPAIR=hand, ste
 test-sim: ## 2,500 worlds and 128 frozen ones, from the commit's seed on
 	$(SIM) -sim.n=2500 -sim.first=$(FIRST_SEED) | grep -v '^=== '
 	$(SIM) -sim.repair=frozen -sim.n=128 -sim.first=$(FIRST_SEED) | grep -v '^=== '
+
+# Worlds of the backup's model. A failure prints its trace and the command that repeats it.
+MODEL := $(TEST) -count=1 -v -timeout 0 ./internal/backup/model -run '^TestRandomWorlds$$'
+MODEL_QUIET := grep -vE '^(=== |    --- PASS)'
+
+.PHONY: backup-model
+backup-model: ## simulated months of backups, with fresh seeds, for TIME (10m); or one world with its trace: SEED=...
+	$(MODEL) $(if $(SEED),-model.first=$(SEED) -model.n=1 -model.trace,-model.first=$$(date +%s)000 -model.time=$(or $(TIME),10m)) | $(MODEL_QUIET)
+
+.PHONY: test-backup-model
+test-backup-model: ## 150 of them, from the commit's seed on
+	$(MODEL) -model.first=$(FIRST_SEED) -model.n=150 | $(MODEL_QUIET)
 
 .PHONY: mutants
 mutants: ## break each rule on purpose: the tests must notice; BY=daemons: those that tests of daemons hunt; BY=machines: the others

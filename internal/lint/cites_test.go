@@ -18,6 +18,7 @@ import (
 //	T6                            a trap: a mistake that docs/ tells where it is avoided
 //	C2, E7                        rules of docs/SECURITY.md
 //	L1, U3                        rules of docs/AVAILABILITY.md and docs/SECURITY.md
+//	K31                           rules of docs/BACKUP-DESIGN.md
 //	§2.5                          a section of docs/PROTOCOL.md
 //	rule 12, rules 14 and 15      a rule of docs/NBD.md
 //	ADR 7, docs/adr/0007          nothing any more: the reasons stand under what they explain
@@ -25,7 +26,7 @@ import (
 // A sign § with a source before it ("RFC 3720 §B.4", "SIGMOD 2018 §4.1") is that
 // source's.
 var (
-	citedRule    = regexp.MustCompile(`\b[RBDSGTIAHCELU][1-9][0-9]?\b`)
+	citedRule    = regexp.MustCompile(`\b[RBDSGTIAHCELUK][1-9][0-9]?\b`)
 	citedSection = regexp.MustCompile(`([A-Z]+ [0-9]{4} )?§ ?([A-Za-z0-9.]*[A-Za-z0-9])`)
 	citedNBD     = regexp.MustCompile(`\brules? ([1-9][0-9]?(?:(?:, | and | to )[1-9][0-9]?)*)\b`)
 	citedADR     = regexp.MustCompile(`\b(?:ADR|adr)(?:/|\s+(?://\s*)?)0*([1-9][0-9]*)\b`)

@@ -12,7 +12,7 @@ import (
 
 // numberedTest is the name of a test of something that docs/ defines: it begins
 // with the number, as TestR14... does. N stands for a rule of docs/NBD.md.
-var numberedTest = regexp.MustCompile(`^Test([RBDSGTINCELU][1-9][0-9]*)(?:[^0-9]|$)`)
+var numberedTest = regexp.MustCompile(`^Test([RBDSGTINCELUK][1-9][0-9]*)(?:[^0-9]|$)`)
 
 // needsTest are the numbers that must have a test: the rules of docs/PROTOCOL.md,
 // docs/AVAILABILITY.md and docs/SECURITY.md.

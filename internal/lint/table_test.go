@@ -296,5 +296,6 @@ var table = map[string]place{
 	"integration/vm/boot":   {level: 4, may: append([]string{"integration/cluster", "integration/vm"}, nouns...), third: testLibraries, why: "what the manual says is done in a machine of its own"},
 	"integration/bench":     {level: 4, may: append([]string{"integration/cluster", "internal/ports"}, nouns...), third: []string{unixPath}, why: "what is measured is measured from outside"},
 	"integration/bench/cmd": {level: 4, may: []string{"integration/bench", "integration/cluster"}, why: "the command behind make bench"},
+	"internal/backup/model": {level: 4, may: []string{everything}, third: []string{grpcPath, protobufPath}, why: "the backup's model test runs the real parts together"},
 	"integration/sim":       {level: 4, may: []string{everything}, third: testLibraries, why: "the simulator runs the real state machines"},
 }

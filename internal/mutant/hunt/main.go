@@ -179,6 +179,32 @@ var (
 	}
 )
 
+// modelCases names the scripted world of the backup's model in which each mutant does its harm.
+var modelCases = map[mutant.Mutant]string{
+	mutant.ForeignTokenIgnored:     "old-copy-expires",
+	mutant.FollowsUnknownWriter:    "copy-within-token-period",
+	mutant.DigestUnchecked:         "pack-replaced",
+	mutant.WritersForgotten:        "first-pack-lands-late",
+	mutant.LegacyOpenUnfenced:      "point-cut-off-by-legacy",
+	mutant.ReferenceByNumber:       "copy-reuses-number",
+	mutant.PinBeyondHead:           "point-cut-off-by-takeover",
+	mutant.LateFinalAccepted:       "final-arrives-late",
+	mutant.DetachedOwesNothing:     "detached-tail",
+	mutant.OriginMovesUnverified:   "incomplete-move",
+	mutant.RenameUnpublished:       "swapped-names",
+	mutant.GatewayClock:            "gateway-clock-step",
+	mutant.AgeFromStart:            "idle-then-overwritten",
+	mutant.AgeByWallClock:          "clock-a-year-ahead",
+	mutant.DeleteBeforeCommit:      "restore-races-backup-delete",
+	mutant.UnpinWhileLazy:          "backup-delete-of-lazy-clone",
+	mutant.ExpireBeforePinsRebuilt: "pins-only-in-store",
+	mutant.DamageUnreported:        "lost-pack",
+	mutant.First404Believed:        "one-404",
+	mutant.ResetSkipsUnplaced:      "copy-then-metadata-lost",
+	mutant.FillerPasses:            "damaged-block",
+	mutant.OneFaultStopsAll:        "one-bad-backup",
+}
+
 // patient are mutants that die only when a test has waited for half a minute. They are hunted first, beside the others.
 var patient = []mutant.Mutant{mutant.RepeatRefused, mutant.TermUnheard, mutant.FormerStays}
 
@@ -210,6 +236,9 @@ func preys() (all []prey) {
 	for _, m := range unavailable {
 		all = append(all, prey{m, []hunter{frozen}})
 	}
+	for _, m := range mutant.OfBackupModel() {
+		hunt([]mutant.Mutant{m}, hunter{"internal/backup/model", []string{"-test.run", "^TestCases$/^" + modelCases[m] + "$"}})
+	}
 	hunt(mutant.OfMembers(), members)
 	slices.SortStableFunc(all, func(a, b prey) int { return slices.Index(patient, b.mutant) - slices.Index(patient, a.mutant) })
 	return all
@@ -221,6 +250,8 @@ var sane = map[string][]string{
 	"logstore":        {"-test.run", "^TestCrash(EverySubset|Random)$", "-crash.time", "1s"},
 	"integration/sim": {"-test.run", "^Test(Protocol$|D|FrozenWorlds$)", "-sim.first", "1", "-sim.n", "100"},
 	"segmentd":        rules,
+
+	"internal/backup/model": {"-test.run", "^TestCases$"},
 
 	members.pkg: members.args,
 	"volume":    {"-test.run", "^Test(D1|K1)"},
