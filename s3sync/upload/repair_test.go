@@ -50,7 +50,7 @@ func TestK39DamagedBlocksAreUploadedAgain(t *testing.T) {
 				s.must(g.archive.Control().Repair(s.Context(), volumeID))
 			} else {
 				g = s.open()
-				time.Sleep(10 * time.Second)
+				advance(10 * time.Second)
 				s.detach(g)
 			}
 			s.expectCurrent()
@@ -98,16 +98,16 @@ func TestK23LostPackCausesAReset(t *testing.T) {
 				g.each(2, 1, 2)
 				lost, lostAt := s.expectCurrent(), time.Now()
 				lose(s)
-				for began := time.Now(); g.status().Err == nil; time.Sleep(time.Second) {
+				for began := time.Now(); g.status().Err == nil; advance(time.Second) {
 					if time.Since(began) > checkEvery+time.Second {
 						s.Fatal("the loss is not noticed")
 					}
 				}
-				time.Sleep(2 * time.Minute)
+				advance(2 * time.Minute)
 				if late, _, _ := g.backup.Late(); late < 2*time.Minute {
 					s.Errorf("the backup is %v late", late)
 				}
-				time.Sleep(5 * time.Minute)
+				advance(5 * time.Minute)
 				if m := s.expectCurrent(); m.Number <= lost.Number || !g.status().Since.IsZero() {
 					s.Errorf("restore point %d follows %d; status %+v", m.Number, lost.Number, g.status())
 				}
@@ -192,14 +192,14 @@ func TestK39ResetAfterAClaim(t *testing.T) {
 					g.crash()
 					g = s.open()
 					g.write('R', 1, 2)
-					time.Sleep(10 * time.Minute)
+					advance(10 * time.Minute)
 					if !errors.Is(g.status().Err, block.Held) || len(s.logKeys()) != stored || s.cluster.get().Foreign == (record.Pack{}) {
 						s.Fatalf("the backup has not stopped: %+v", g.status())
 					}
 				}
 
 				s.cluster.edit(func(r *record.Record) { r.Generation, r.Claimed, r.Foreign = 2, true, record.Pack{} })
-				time.Sleep(time.Minute)
+				advance(time.Minute)
 				s.expectCurrent()
 				if got := s.at(own.Time); !maps.Equal(got, image{0: 'B', 1: 'B'}) {
 					s.Errorf("before the drill: %v", got)

@@ -23,7 +23,7 @@ func TestK6RestorePointsAreTakenDuringAnOutage(t *testing.T) {
 		var times []time.Time
 		for i := range byte(70) {
 			g.write(i+1, 0)
-			time.Sleep(2 * time.Second)
+			advance(2 * time.Second)
 			times = append(times, time.Now().Add(-time.Millisecond))
 		}
 		if late, _, _ := g.backup.Late(); late < 2*time.Minute {
@@ -32,9 +32,9 @@ func TestK6RestorePointsAreTakenDuringAnOutage(t *testing.T) {
 		// The client reconnects during the outage. The new session lets the old one finish.
 		g.close()
 		s.reopen(g)
-		time.Sleep(time.Minute)
+		advance(time.Minute)
 		s.store.Load().hook(nil)
-		time.Sleep(2 * time.Minute)
+		advance(2 * time.Minute)
 		for _, i := range []int{0, 10, 40, 69} {
 			if got := s.at(times[i]); got[0] != byte(i+1) {
 				s.Errorf("the time of write %d gives %v", i+1, got)
@@ -50,13 +50,13 @@ func TestK6WaitingDataIsBounded(t *testing.T) {
 		s.store.Load().hook(down)
 		for i := range 200 {
 			g.write(byte(i+1), i)
-			time.Sleep(time.Second)
+			advance(time.Second)
 		}
 		if st := g.status(); st.Waiting > 80*block.KiB {
 			s.Errorf("%v are waiting", st.Waiting)
 		}
 		s.store.Load().hook(nil)
-		time.Sleep(3 * time.Minute)
+		advance(3 * time.Minute)
 		s.expectCurrent()
 	})
 }
@@ -121,7 +121,7 @@ func TestK31LatePacksCauseNoReset(t *testing.T) {
 				landB()
 			}
 			d.each(5, 5)
-			time.Sleep(20 * time.Minute)
+			advance(20 * time.Minute)
 			s.expectCurrent()
 			s.expectNoReset()
 		})
@@ -156,10 +156,10 @@ func TestK31LateListingsCauseNoReset(t *testing.T) {
 				}
 				g = s.open()
 				g.write(2, 0)
-				time.Sleep(hidden)
+				advance(hidden)
 				store.unlisted.Clear()
 				store.hook(nil)
-				time.Sleep(time.Minute)
+				advance(time.Minute)
 				s.expectCurrent()
 				s.expectNoReset()
 				if got := s.at(before.Add(-time.Millisecond)); !maps.Equal(got, want) {
@@ -222,7 +222,7 @@ func TestK31DigestDetectsAReplacedPack(t *testing.T) {
 			s.Errorf("a reader reports %v", lost)
 		}
 		s.open()
-		time.Sleep(10 * time.Minute)
+		advance(10 * time.Minute)
 		s.expectCurrent()
 	})
 }
@@ -260,7 +260,7 @@ func TestK33Final(t *testing.T) {
 		s.store.Load().hook(down)
 		g.write(1, 0)
 		g.close()
-		time.Sleep(time.Minute)
+		advance(time.Minute)
 		if s.cluster.get().Final || len(g.archive.Control().Closing()) != 1 {
 			s.Error("the backup is final, or not closing, while its last pack waits")
 		}
@@ -304,7 +304,7 @@ func TestK33ShortAttachmentIsStored(t *testing.T) {
 			g.write(i+2, 0, groupBlocks)
 			g.close()
 			closed = append(closed, time.Now())
-			time.Sleep(3 * time.Minute)
+			advance(3 * time.Minute)
 		}
 		s.store.Load().hook(nil)
 		final, err := g.archive.Control().Wait(s.Context(), volumeID)
@@ -343,7 +343,7 @@ func TestK33StuckSessionIsNotClosing(t *testing.T) {
 			} else {
 				s.store.Load().hook(func(memstore.Request) error { return block.Errorf(block.Invalid, "access denied") })
 			}
-			time.Sleep(time.Minute)
+			advance(time.Minute)
 			if closing := g.archive.Control().Closing(); len(closing) != 0 {
 				s.Errorf("after a move: %v; still closing: %v", moved, closing)
 			}
@@ -381,7 +381,7 @@ func TestK23MissingForAWhileIsNotLost(t *testing.T) {
 			}
 			return block.NotFound
 		})
-		time.Sleep(20 * time.Minute)
+		advance(20 * time.Minute)
 		store.hook(nil)
 		if st := g.status(); misses.Load() != 3 || st.Err != nil || !st.Since.IsZero() {
 			s.Errorf("after %d misses: %+v", misses.Load(), st)
@@ -406,7 +406,7 @@ func TestMovedStoreNeedsNoFullUpload(t *testing.T) {
 			between := time.Now()
 			s.store.Store(moved)
 			s.cluster.edit(func(r *record.Record) { r.Generation *= 2 })
-			time.Sleep(time.Minute)
+			advance(time.Minute)
 			g.each(4, 3)
 			s.expectCurrent()
 			v := s.place()

@@ -23,6 +23,10 @@ import (
 
 var volumeID = block.VolumeID{2}
 
+// draws stands in for random numbers. Writers differ, and a session's checks come at its start and
+// every five minutes after.
+var draws atomic.Uint64
+
 // faultyStore is a store in memory whose requests a test can fail or hide.
 type faultyStore struct {
 	*memstore.Store
@@ -95,6 +99,7 @@ type gateway struct {
 func (s *stage) open() *gateway {
 	o := s.options
 	o.Records, o.Cluster = s.cluster, s.cluster
+	o.Rand = func() uint64 { return draws.Add(1) }
 	plan := func() (Plan, error) { return Plan{Store: s.store.Load(), Every: time.Second}, nil }
 	g := &gateway{archive: New(Config{Plan: plan, Clock: s.clock, Logger: slog.New(slog.DiscardHandler), Uplink: o})}
 	s.Cleanup(g.crash)
@@ -125,7 +130,7 @@ func (g *gateway) status() Status { return g.archive.Status()[0] }
 func (g *gateway) each(fill byte, blocks ...int) {
 	for _, b := range blocks {
 		g.write(fill, b)
-		time.Sleep(4 * time.Second)
+		advance(4 * time.Second)
 	}
 }
 
@@ -143,7 +148,7 @@ func (s *stage) snapshot(g *gateway) pack.MomentNumber {
 	s.token++
 	for range 120 {
 		g.backup.Take(s.token)
-		time.Sleep(time.Second / 2)
+		advance(time.Second / 2)
 		if token, n, _ := g.backup.Taken(); token == s.token {
 			return n
 		}
@@ -266,4 +271,11 @@ func (s *stage) crashInFlight(g *gateway, write func()) (land func()) {
 			s.must(store.Put(s.Context(), key, object))
 		}
 	}
+}
+
+// advance moves the bubble's fake clock forward, and waits until all goroutines are blocked. It
+// panics outside a bubble.
+func advance(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
 }
