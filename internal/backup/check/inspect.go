@@ -82,7 +82,7 @@ func (x *inspection) comparePublished(ctx context.Context) error {
 	if err != nil && !view.Unreadable(err) {
 		return err
 	}
-	x.found.Republish = err != nil || stored.Fallback != nil || stored.Revision < r.Published
+	x.found.Republish = view.Unreadable(err) || stored.Fallback != nil || stored.Revision < r.Published
 	names := make(map[string]bool, len(x.found.Snapshots))
 	for _, s := range x.found.Snapshots {
 		names[s.Name] = true
@@ -95,8 +95,8 @@ func (x *inspection) comparePublished(ctx context.Context) error {
 		if err != nil && !view.Unreadable(err) {
 			return err
 		}
-		keys, err := metadata.DecodeKeys(wrapped)
-		x.found.Republish = err != nil || keys == nil || keys.Revision < stored.Keys
+		keys, _ := metadata.DecodeKeys(wrapped) // nil if they are damaged
+		x.found.Republish = keys == nil || keys.Revision < stored.Keys
 	}
 	if x.found.Republish || stored.Access == 0 {
 		return nil
@@ -105,7 +105,7 @@ func (x *inspection) comparePublished(ctx context.Context) error {
 	if err != nil && !view.Unreadable(err) {
 		return err
 	}
-	x.found.Republish = err != nil || access == nil || access.Number < view.AccessNumber(stored.Access)
+	x.found.Republish = view.Unreadable(err) || access == nil || access.Number < view.AccessNumber(stored.Access)
 	return nil
 }
 
