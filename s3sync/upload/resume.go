@@ -146,7 +146,7 @@ func (r *resumer) begin(rec record.Record) (start, error) {
 	}
 	if found.Lost != "" && !slices.Contains(reported, found.Lost) {
 		within := lostAfter
-		if rec.Repair().Reset && !found.End.Resetting() { // the volume is uploaded again in any case
+		if r.asked() || rec.Repair().Reset && !found.End.Resetting() { // a snapshot waits, or a reset is owed anyway
 			within = lostAfterUrgent
 		}
 		if !r.proves(found.Lost, within) {
