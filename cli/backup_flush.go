@@ -18,7 +18,7 @@ func flushCommand() *cli.Command {
 		Description: "Gateways do this by themselves. The command also repairs damage that has been found.\n\n" +
 			"--reset uploads the whole volume again, even if it is attached. Use it if the backup differs from\n" +
 			"the volume. Readable restore points are kept, but there are no new ones until the upload ends.",
-		Flags:  adminFlags(withFlag(), boolFlag("reset", "upload the whole volume again")),
+		Flags:  adminFlags(withFlag(), &cli.BoolFlag{Name: "reset", Usage: "upload the whole volume again"}),
 		Action: adminFor([]string{"VOLUME"}, flushBackup),
 	}
 }
