@@ -213,7 +213,7 @@ var table = map[string]place{
 		why: "what of a history stays is decided by its moments alone"},
 	"internal/backup/expiry": {level: 2, may: []string{"internal/block", "s3sync/keep", "s3sync/pack", "s3sync/view"}, noFiles: true, noClock: true, typed: true,
 		why: "what has expired, and when it is worth a rewrite, follows from dates and sizes alone"},
-	"internal/backup/compact": {level: 3, may: []string{"internal/backup/bulk", "internal/backup/check", "internal/backup/client", "internal/backup/expiry", "internal/backup/owner", "internal/backup/record", "internal/block", "s3sync/curate", "s3sync/keep", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, noFiles: true, noClock: true,
+	"internal/backup/compact": {level: 3, may: []string{"internal/backup/bulk", "internal/backup/check", "internal/backup/client", "internal/backup/expiry", "internal/backup/owner", "internal/backup/record", "internal/block", "internal/mutant", "s3sync/curate", "s3sync/keep", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, noFiles: true, noClock: true,
 		why: "sessions and tasks compact under the same backup record"},
 	"s3sync/curate": {level: 2, may: append([]string{"internal/backup/chain", "internal/backup/bulk", "internal/backup/expiry", "s3sync/keep", "s3sync/objstore", "s3sync/pack", "s3sync/view"}, nouns...), third: []string{syncPath}, noFiles: true, noClock: true, typed: true,
 		why: "who merges needs a store and somebody who confirms its epoch, but no volume"},
