@@ -137,6 +137,19 @@ func TestK23SnapshotAfterTheStoreWasEmptied(t *testing.T) {
 	})
 }
 
+func TestK23SnapshotShortensTheWaitOfANewSession(t *testing.T) {
+	withRecords(t, func(s *stage) {
+		g := s.open()
+		g.each(1, 0, 1, 2)
+		s.detach(g)
+		s.must(s.store.Load().Delete(s.Context(), s.logKeys()[1]))
+		if g = s.open(); s.snapshot(g) == 0 {
+			s.Fatalf("no snapshot within a minute: %+v", g.status())
+		}
+		s.expectCurrent()
+	})
+}
+
 func TestK39DamagedTableEndsTheKeptHistory(t *testing.T) {
 	withRecords(t, func(s *stage) {
 		g := s.open()
