@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 
 	"golang.org/x/sync/errgroup"
 
@@ -217,7 +218,7 @@ func (cr *creation) finishLazy(ctx context.Context, v metadata.Volume, whole boo
 // copyFirst creates a volume that needs no pin. It has a temporary name until it has all its data.
 func (cr *creation) copyFirst(ctx context.Context) (metadata.Volume, error) {
 	name := cr.spec.Name
-	cr.spec.Origin.Loose, cr.spec.Name = true, name+metadata.UnfinishedName
+	cr.spec.Origin.Loose, cr.spec.Name = true, unfinishedName(name)
 	if left, err := cr.Meta.Volume(ctx, cr.spec.Name); err == nil && left.Origin != nil && left.Origin.Loose {
 		if err := cr.Meta.DeleteVolume(ctx, left.ID.String(), false); err != nil { // a killed command left it
 			return metadata.Volume{}, err
@@ -238,6 +239,17 @@ func (cr *creation) copyFirst(ctx context.Context) (metadata.Volume, error) {
 		return v, block.Wrap(block.KindOf(err), err, "volume %s has all its data, but could not be renamed to %s", v.Name, name)
 	}
 	return renamed, nil
+}
+
+// unfinishedName returns the name that a volume has until it has all its data. A name that leaves no
+// room for the suffix is shortened, and a checksum keeps it apart from others with the same beginning.
+func unfinishedName(name string) string {
+	suffix := metadata.UnfinishedName
+	if len(name)+len(suffix) > nameMax {
+		suffix = fmt.Sprintf("-%08x%s", crc32.ChecksumIEEE([]byte(name)), suffix)
+		name = name[:nameMax-len(suffix)]
+	}
+	return name + suffix
 }
 
 func copyFailure(ctx context.Context, err error) string {
