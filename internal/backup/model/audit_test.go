@@ -365,13 +365,27 @@ func (w *world) awaitExpiry(remains func() string) {
 	w.pass(longest / 2)
 	w.audit()
 	for end := w.now() + limit; ; {
+		w.giveUpUnreadable()
 		w.pass(longest/2 + 2*day)
 		what := remains()
 		if what == "" {
 			return
 		}
 		if w.now() > end {
-			w.violate(converges, "%v after it became unneeded, %s; status: %q", limit, what, w.main.problems())
+			w.violate(converges, "%v after it became unneeded, %s; status: %q, with the warnings %v", limit, what, w.main.problems(), w.main.leader.Report().Warnings)
+		}
+	}
+}
+
+// giveUpUnreadable follows the advice of status for a deleted volume whose backup was damaged so badly
+// that it never expires (K37).
+func (w *world) giveUpUnreadable() {
+	for _, p := range w.main.leader.Report().Warnings {
+		for _, h := range w.own() {
+			_, named, _ := strings.Cut(p.Do, "sextant backup delete ")
+			if h.purged && h.excused > 0 && (named == h.name || strings.Contains(named, h.id.String())) {
+				w.finish(w.deleteBackup(h))
+			}
 		}
 	}
 }

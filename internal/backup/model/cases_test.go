@@ -61,6 +61,7 @@ var cases = []directed{
 	{"restore-races-backup-delete", restoreRacesDelete},
 	{"pins-only-in-store", pinsOnlyInStore},
 	{"fill-ends-without-write", fillEndsWithoutWrite},
+	{"longest-names", longestNames},
 }
 
 var (
@@ -513,4 +514,14 @@ func snapshotPutRefused(w *world) {
 	w.heal()
 	w.deleteSnapshots(db)
 	w.succeed(w.snapshot(db, db.now(), "s"))
+}
+
+// restore-cluster restores volumes whose names leave no room for a temporary suffix.
+func longestNames(w *world) {
+	w.boot(1, standard)
+	for _, last := range []string{"a", "b"} {
+		w.save(w.create(strings.Repeat("x", 62)+last), 0)
+	}
+	w.awaitHealthy()
+	w.auditDisaster()
 }
