@@ -179,7 +179,7 @@ func (l *Ledger) advance(e *entry, seen record.Pack, opened block.VolumeEpoch, h
 		return block.Errorf(block.Stale, "the backup of volume %s has changed in the meantime; try again", e.label())
 	case e.Deletion != record.NotDeleting:
 		return block.Errorf(block.NotFound, "the backup of volume %s is being deleted", e.label())
-	case l.judgePack(e, h.Pack) != record.Followable, e.legacyMayCutOff(h.Pack):
+	case l.judgePack(e, h.Pack) != record.Followable, h.Pack != e.Head.Pack && e.legacyMayCutOff(h.Pack):
 		return block.Errorf(block.Invalid, "pack %v of volume %s does not continue the history that ends at %v", h.Pack, e.label(), e.Head.Pack)
 	}
 	l.raiseHead(e, h)
