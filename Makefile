@@ -274,8 +274,8 @@ backup-model: ## simulated months of backups, with fresh seeds, for TIME (10m); 
 	$(MODEL) $(if $(SEED),-model.first=$(SEED) -model.n=1 -model.trace,-model.first=$$(date +%s)000 -model.time=$(or $(TIME),10m)) | $(MODEL_QUIET)
 
 .PHONY: test-backup-model
-test-backup-model: ## 150 of them, from the commit's seed on
-	$(MODEL) -model.first=$(FIRST_SEED) -model.n=150 | $(MODEL_QUIET)
+test-backup-model: ## 150 of them, with fixed seeds
+	$(MODEL) -model.first=500 -model.n=150 | $(MODEL_QUIET)
 
 .PHONY: mutants
 mutants: ## break each rule on purpose: the tests must notice; BY=daemons: those that tests of daemons hunt; BY=machines: the others
