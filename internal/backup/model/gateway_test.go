@@ -130,7 +130,8 @@ func (g *gateway) open(ctx context.Context, id block.VolumeID, client, force boo
 			continue
 		}
 	})
-	defer v.lock()()
+	unlock = v.lock()
+	defer unlock()
 	g.volumes = append(g.volumes, v)
 	return v, nil
 }

@@ -76,7 +76,8 @@ func (v *openVolume) place(ctx context.Context, g block.PGIndex) error {
 	if _, err := v.g.meta.EnsurePG(ctx, v.info.ID, v.info.Epoch, g); err != nil {
 		return err
 	}
-	defer v.lock()()
+	unlock = v.lock()
+	defer unlock()
 	if v.disk.groups[g].placed() {
 		return nil
 	}
@@ -85,7 +86,8 @@ func (v *openVolume) place(ctx context.Context, g block.PGIndex) error {
 
 // write is a client's write to a placed group.
 func (v *openVolume) write(s slot, x value) error {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	r := logRecord{kind: wire.RecordWrite, slot: s, value: x}
 	if x == 0 && !v.lacks { // K16
 		r.kind = wire.RecordZero
@@ -181,7 +183,8 @@ func (v *openVolume) fill(ctx context.Context) error {
 	if err := v.g.meta.EndOrigin(ctx, v.info.ID, v.info.Epoch); err != nil {
 		return err
 	}
-	defer v.lock()()
+	unlock = v.lock()
+	defer unlock()
 	v.lacks = false
 	return nil
 }
@@ -293,13 +296,15 @@ func (v *openVolume) end(orderly bool) {
 }
 
 func (v *openVolume) alive() bool {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	return !v.closing && !v.g.dead && v.disk.promised == v.info.Epoch
 }
 
 // forget drops all records from the gateway's memory, and with clean from the segments' logs too.
 func (v *openVolume) forget(clean bool) {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	for i := range v.kept {
 		if v.kept[i] = v.disk.groups[i].end; clean {
 			v.disk.groups[i].log = nil
@@ -314,28 +319,33 @@ func (v *openVolume) Keys() *metadata.Keys     { return nil }
 func (v *openVolume) Seal(block.PGIndex, block.Index, []byte) ([]block.Seal, error) { return nil, nil }
 
 func (v *openVolume) Lacks() bool {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	return v.lacks
 }
 
 func (v *openVolume) Begin() {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	v.off = false
 }
 
 func (v *openVolume) End() {
 	v.forget(false)
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	v.off, v.wasOff = true, true
 }
 
 func (v *openVolume) Again() bool {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	return v.wasOff
 }
 
 func (v *openVolume) Cut() volume.Cut {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	c := volume.Cut{Now: v.g.Elapsed(), Wall: v.g.Now(), UpTo: block.MakeLSN(v.info.Epoch, v.seq), Size: v.size}
 	if v.lacks {
 		c.Origin = v.info.Origin
@@ -368,7 +378,8 @@ func (v *openVolume) Groups(_ bool, visit func(i block.PGIndex, open bool, end b
 }
 
 func (v *openVolume) Take(i block.PGIndex, after, upTo block.LSN) (r volume.Records, more, linked bool) {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	r = volume.Records{After: after, UpTo: after}
 	if upTo = min(upTo, v.lastLocked(i)); after >= upTo {
 		return r, false, !v.abandonedLocked()
@@ -385,7 +396,8 @@ func (v *openVolume) Take(i block.PGIndex, after, upTo block.LSN) (r volume.Reco
 func (v *openVolume) abandonedLocked() bool { return v.ctx.Err() != nil }
 
 func (v *openVolume) Keep(i block.PGIndex) block.LSN {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	v.kept[i] = v.lastLocked(i)
 	return v.kept[i]
 }
@@ -434,7 +446,8 @@ func (v *openVolume) Changed(_ context.Context, i block.PGIndex, after block.LSN
 	if err := v.fromSegments(i, after); err != nil {
 		return nil, 0, err
 	}
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	g := &v.disk.groups[i]
 	if g.changed > after {
 		leaves = []block.Index{0}
@@ -450,7 +463,8 @@ func (v *openVolume) Read(i block.PGIndex, first block.Index, data []byte) (bloc
 }
 
 func (v *openVolume) Confirmed() time.Duration {
-	defer v.lock()()
+	unlock := v.lock()
+	defer unlock()
 	return v.confirmed
 }
 
