@@ -59,6 +59,11 @@ func (s *forGateways) OpenVolume(ctx context.Context, req *pb.OpenVolumeRequest)
 		// the volume free at the same moment, the one whose epoch is refused
 		// then sees the other's lease.
 		l := lease{gateway: gateway, epoch: v.Epoch + 1, clients: []string{req.GetClient()}, served: askerOf(req).served(v)}
+		s.fsm.view(func(st *state.State) {
+			if records := st.Ledger(); records != nil {
+				l.epoch = records.NextEpoch(v.ID, v.Epoch)
+			}
+		})
 		if l.unattended = req.GetUnattended(); req.GetKeeper() {
 			l.clients = nil
 		}
@@ -70,6 +75,9 @@ func (s *forGateways) OpenVolume(ctx context.Context, req *pb.OpenVolumeRequest)
 		}}})
 		if err == nil {
 			l.epoch = r.Volume.Epoch // it skips those that the backup has used
+			if l.epoch != v.Epoch+1 {
+				r.former = 0 // gateways take epoch-1 for the previous opening, so they must wait a whole lease (R14)
+			}
 			l.goesBy(r.Volume, req.GetLevel())
 			s.soft.grant(t, v.ID, l)
 			s.overseer.opened(v.ID, req.GetKeeper())
