@@ -94,6 +94,8 @@ func (s *State) updateLedger(c *pb.Command, news []block.VolumeID) {
 		raw = b.CloseVolume.GetId()
 	case *pb.Command_PlacePg:
 		raw = b.PlacePg.GetVolume()
+	case *pb.Command_GiveUp: // it closes the volume
+		raw = b.GiveUp.GetVolume()
 	}
 	for _, id := range append([]block.VolumeID{record.VolumeFromPB(raw)}, news...) {
 		if v := s.volumes.byID[id]; v != nil && !v.deleting {

@@ -281,7 +281,8 @@ func (l *Ledger) Restart() {
 // may be older than the store's, so nothing is written until an operator sets backup= (K30).
 func (l *Ledger) Recover() {
 	l.ownership = record.Recovered
-	for _, e := range l.entries {
+	for _, id := range l.IDs(block.VolumeID{}) { // in order, because cancelling assigns revisions
+		e := l.entries[id]
 		e.Legacy, e.Session, e.Writers, e.Foreign = anyEpoch, record.Session{}, nil, record.Pack{}
 		if e.State != record.Purged {
 			e.Final, e.Opened = !e.hasData(), e.volume.Epoch

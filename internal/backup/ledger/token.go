@@ -148,7 +148,8 @@ func (l *Ledger) claim(seen []record.Token, revision record.Revision) error {
 	l.last = max(l.last, newest)
 	l.claimed = l.last
 	l.revision = max(l.revision, revision) + claimMargin
-	for _, e := range l.entries {
+	for _, id := range l.IDs(block.VolumeID{}) { // in order, because cancelling assigns revisions
+		e := l.entries[id]
 		e.Foreign, e.Claimed = record.Pack{}, true
 		l.cancelAutomatic(e) // the other cluster may have pinned it
 	}
