@@ -229,7 +229,7 @@ func (s *session) readBlocks(i block.PGIndex, first block.Index, n block.Count, 
 		if s.news(block.Errorf(block.Corrupt, "group %v", i)) {
 			s.log.Error("the volume has unreadable blocks; the backup stores them as damaged", "pg", uint32(i), "first", uint64(first), "err", err)
 		}
-		clear(data) // under a checksum that cannot match
+		copy(data, pack.Filler(0)) // under a checksum that cannot match; readers recognize it as known damage
 		changes = []journal.Change{{Block: first, Count: 1, Kind: pack.Data, Data: data, Sums: []block.Sum{^block.Checksum(data)}}}
 	}
 	return s.feed(func() { s.mu.journal.Read(i, at, changes) })
