@@ -66,7 +66,7 @@ func (m *Manager) Acquire(ctx context.Context, id block.VolumeID, name string) (
 
 // AcquireUnattended is Acquire for no client: any may have the volume, here or at another gateway.
 func (m *Manager) AcquireUnattended(ctx context.Context, id block.VolumeID, name string) (*Volume, error) {
-	return m.acquire(ctx, id, name, func(cfg *Config) { cfg.Unattended = true })
+	return m.acquire(ctx, id, name, func(cfg *Config) { cfg.Unattended, cfg.Takeover = true, false })
 }
 
 // AcquireFor is Acquire for a client that has named itself: the volume follows it (A7).

@@ -13,6 +13,9 @@ import (
 const (
 	// uploadAfter leaves a session the time to say that it is closing, and a client to fail over.
 	uploadAfter = 10 * time.Second
+	// abandonedAfter is how long the gateway of an open volume may be silent before another one uploads
+	// its last writes. Repair workers wait as long (H1).
+	abandonedAfter = time.Minute
 	// heldRecheck is how often a volume that a gateway holds is looked at. A lease ends without a command.
 	heldRecheck = 5 * time.Second
 	// originRecheck is how often a new store is searched for an origin that it lacked.
@@ -143,6 +146,9 @@ func (s *Scheduler) volumeOwes(env *Env, e *entry, kind record.TaskKind) (time.D
 		}
 		if s.inUse(env, e) {
 			return heldRecheck, true
+		}
+		if writable(e.volume) { // its gateway may only be paused, and an opening would fence it
+			return abandonedAfter - env.holder(e).Silent, true
 		}
 		return uploadAfter - env.detachedFor(e, env.holder(e)), true
 	case record.TaskCompact:
