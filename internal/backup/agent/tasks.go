@@ -54,7 +54,7 @@ func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, vo
 	p, err := a.usablePlan()
 	if p.Unable != nil {
 		a.health.block() // the watch reports it, once for all tasks
-		return nil //nolint:nilerr // err only repeats p.Unable
+		return nil       //nolint:nilerr // err only repeats p.Unable
 	}
 	if errors.Is(err, ErrNotBackedUp) || err == nil && !owner.Uses(c, p.Store) {
 		return block.Errorf(block.Stale, "the backup store has changed")
