@@ -246,3 +246,22 @@ func TestD13RenamedVolume(t *testing.T) {
 	m.Release(old)
 	m.Release(now)
 }
+
+// TestUnattendedOpeningNeverTakesOver checks that a gateway with --force uses that only for clients.
+func TestUnattendedOpeningNeverTakesOver(t *testing.T) {
+	s := newSystem(t)
+	pool := s.poolOn(clock.Real())
+	defer pool.Close()
+	m := NewManager(Config{Pool: pool, Metadata: s.meta, Gateway: "g", Takeover: true, Hold: s.hold, Logger: silence})
+	defer m.Close()
+	v, err := m.AcquireUnattended(t.Context(), testVolume, "v")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Release(v)
+	s.meta.set(func() {
+		if len(s.meta.forced) != 1 || s.meta.forced[0] {
+			t.Errorf("takeovers asked for: %v", s.meta.forced)
+		}
+	})
+}

@@ -220,3 +220,21 @@ func TestLeaderKeepsBadBackupOperationsOutOfTheLog(t *testing.T) {
 	}
 	r.confirm() // the state machine still runs
 }
+
+// A gateway takes its epoch minus one for the previous opening. If that epoch was skipped, it must not count
+// the previous opening's lease as partly over.
+func TestR14SkippedEpochWaitsAWholeLease(t *testing.T) {
+	r := newBackupRig(t, record.Level)
+	former := r.open(record.Level)
+	r.confirm()
+	for writer := range record.Writer(2) {
+		_, err := r.Begin(t.Context(), r.record(), record.Begin{Opening: former, Writer: writer + 1})
+		r.must(err)
+	}
+	r.clock.Advance(3 * time.Second)
+	reply, err := r.leader.OpenVolume(t.Context(), &pb.OpenVolumeRequest{Volume: "db", Gateway: "g2", Level: record.Level, Takeover: true})
+	r.must(err)
+	if epoch := block.VolumeEpoch(reply.GetVolume().GetEpoch()); epoch <= former+1 || reply.GetFormerForNs() != 0 {
+		t.Fatalf("epoch %d follows %d, which is said to be %v old", epoch, former, time.Duration(reply.GetFormerForNs()))
+	}
+}

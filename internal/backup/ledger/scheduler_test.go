@@ -344,3 +344,17 @@ func FuzzApply(f *testing.F) {
 		_ = (&ledger.Loader{}).Load(encoded)
 	})
 }
+
+func TestK33UploadDoesNotFenceAPausedGateway(t *testing.T) {
+	w := newWorld(t)
+	w.create(1)
+	w.open(1, record.Level)
+	w.begin(1)
+	w.pass(time.Minute)
+	w.confirm()
+	w.holders[vol(1)] = ledger.Holder{Silent: 30 * time.Second}
+	w.wantTasks("g2", record.TaskUpload)
+	w.pass(31 * time.Second)
+	w.holders[vol(1)] = ledger.Holder{Silent: 61 * time.Second}
+	w.wantTasks("g2", record.TaskUpload, 1)
+}

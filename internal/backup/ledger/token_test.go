@@ -176,3 +176,24 @@ func TestK30SpareStoreHasNoTokensAndMayBeFull(t *testing.T) {
 		t.Fatalf("a spare store: %+v", c)
 	}
 }
+
+// The claim cancels several deletions, and each gets a revision. The world compares the result with that of
+// a second member.
+func TestK30ClaimIsTheSameOnEveryMember(t *testing.T) {
+	const volumes = 12
+	w := newWorld(t)
+	for n := 1; n <= volumes; n++ {
+		w.backedUp(n)
+		w.purge(n)
+	}
+	w.publish()
+	w.pass(90*day + time.Hour)
+	if r := w.record(volumes); r.Deletion != record.Automatic {
+		t.Fatalf("after the retention: %+v", r)
+	}
+	w.publish()
+	w.must(errOf(w.Claim(t.Context(), w.cluster(), record.Claim{Seen: w.tokens})))
+	if r := w.record(volumes); r.Deletion != record.NotDeleting {
+		t.Fatalf("after the claim: %+v", r)
+	}
+}
