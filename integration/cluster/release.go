@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -49,7 +50,11 @@ func BuildCommit(tb testing.TB, commit string) string {
 func Install(tb testing.TB, program, at string) {
 	tb.Helper()
 	text, err := os.ReadFile(program)
-	if err := errors.Join(err, os.WriteFile(at+".new", text, 0o755), os.Rename(at+".new", at)); err != nil {
+	// A child that another test forks meanwhile would inherit the open file, and make it "text file busy".
+	syscall.ForkLock.RLock()
+	err = errors.Join(err, os.WriteFile(at+".new", text, 0o755))
+	syscall.ForkLock.RUnlock()
+	if err := errors.Join(err, os.Rename(at+".new", at)); err != nil {
 		tb.Fatal(err)
 	}
 }
