@@ -372,18 +372,18 @@ func TestK15UsedAtOnce(t *testing.T) {
 	w := s.writer("copy", base)
 	s.some(w, 1)
 	t.Logf("with a store that takes 300 ms a request it took %v, and the first write was done after %v", made, time.Since(began))
-	s.some(w, 40)
-	early := time.Now()
-	s.run("snapshot", "create", "copy@early")
 	s.store.pace.Store(int64(time.Second)) // it has yet to take data over when the next gateway serves it, however slow that is
 	s.c.Gateways[0].Kill()
 	s.gateway = 1
-	s.some(w, 5)
+	s.some(w, 1)
 	if whole(s, "copy") {
 		t.Error("the copy has all its data already: nothing was shown")
 	}
 	s.store.pace.Store(int64(300 * time.Millisecond))
-	s.some(w, 35)
+	s.some(w, 4)
+	early := time.Now()
+	s.run("snapshot", "create", "copy@early")
+	s.some(w, 75)
 	s.run("volume", "clone", "copy", "second")
 	second := time.Now()
 	s.store.pace.Store(0)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -62,15 +63,24 @@ func startServer(t *testing.T, env []string, program string, args ...string) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append([]string{"HOME=" + t.TempDir()}, env...), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	started, exited := make(chan error), make(chan struct{})
+	go func() {
+		defer close(exited)
+		runtime.LockOSThread() // Pdeathsig kills the server when this thread ends
+		err := cmd.Start()
+		if started <- err; err == nil {
+			_ = cmd.Wait() // it is killed
+		}
+	}()
 	t.Cleanup(func() {
 		cancel()
-		_ = cmd.Wait() // it was killed
+		<-exited
 		log.Close()
 		if text, _ := os.ReadFile(log.Name()); t.Failed() {
 			t.Logf("the log of %s ends with:\n%s", filepath.Base(program), text[max(len(text)-4096, 0):])
 		}
 	})
-	must(t, cmd.Start())
+	must(t, <-started)
 }
 
 // await repeats a step of a server's setup until it succeeds.
