@@ -96,6 +96,7 @@ func TestK36RetentionIsKeptAndBounded(t *testing.T) {
 				t.Fatalf("write %d is still stored; the runs are %+v", write, w.manifest().Runs)
 			}
 		}
+		w.idle(2 * day) // the data is gone, but the last round may still be due
 		if next := w.compact().Next; !next.IsZero() {
 			t.Fatalf("an idle backup with nothing to expire is due again in %v", next.Sub(w.terms.Date))
 		}
