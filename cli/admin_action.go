@@ -35,10 +35,7 @@ type adminFunc func(ctx context.Context, c *cli.Context, m *metadata.Client) err
 
 // longAdminAction is like adminAction, but without the timeout.
 func longAdminAction(args []string, run adminFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		if c.NArg() != len(args) && !variadicArgsOK(c, args) {
-			return argumentCountError(c, args)
-		}
+	return withArgs(args, func(c *cli.Context) error {
 		if o := c.String("output"); o != "table" && o != "json" {
 			return usagef(c, "--output %q is not table or json", o)
 		}
@@ -61,26 +58,24 @@ func longAdminAction(args []string, run adminFunc) cli.ActionFunc {
 			return err
 		}
 		return printDone(c)
-	}
+	})
 }
 
-// variadicArgsOK reports whether there are more arguments than names and the last name is variadic,
-// that is, ends with "...".
-func variadicArgsOK(c *cli.Context, args []string) bool {
-	return c.NArg() > len(args) && len(args) > 0 && strings.HasSuffix(args[len(args)-1], "...")
-}
-
-// argumentCountError returns a usage error that lists the expected and the actual arguments.
-func argumentCountError(c *cli.Context, want []string) error {
-	message := "expected " + block.Counted(len(want), "argument")
-	if len(want) == 0 {
-		message = "expected no arguments"
+// withArgs returns an action that calls run if the command has the named arguments. A last name
+// that ends with "..." stands for one or more arguments.
+func withArgs(names []string, run cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		variadic := len(names) > 0 && strings.HasSuffix(names[len(names)-1], "...")
+		if c.NArg() == len(names) || variadic && c.NArg() > len(names) {
+			return run(c)
+		}
+		message := "expected no arguments"
+		if len(names) > 0 {
+			message = "expected " + block.Counted(len(names), "argument") + ": " + strings.Join(names, " ")
+		}
+		if c.Args().Present() {
+			message += "; got " + quoteArgs(c, c.Args().Slice())
+		}
+		return usagef(c, "%s", message)
 	}
-	for i, w := range want {
-		message += []string{": ", " "}[min(i, 1)] + w
-	}
-	if c.Args().Present() {
-		message += "; got " + quoteArgs(c, c.Args().Slice())
-	}
-	return usagef(c, "%s", message)
 }

@@ -82,11 +82,7 @@ func commandPath(c *cli.Context) string {
 	if c == nil || c.Command == nil {
 		return ""
 	}
-	path := strings.TrimSpace(strings.TrimPrefix(c.Command.HelpName, "sextant"))
-	if path == "" {
-		return ""
-	}
-	return path + " "
+	return strings.TrimLeft(strings.TrimPrefix(c.Command.HelpName, "sextant")+" ", " ")
 }
 
 func newApp(version string, stdout, stderr io.Writer) *cli.App {

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/suggest"
 )
 
@@ -147,11 +148,8 @@ func allFlags(commands []*cli.Command) (all []cli.Flag) {
 }
 
 func findFlag(flags []cli.Flag, name string) cli.Flag {
-	i := slices.IndexFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
-	if i < 0 {
-		return nil
-	}
-	return flags[i]
+	f, _ := sliceutil.Find(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+	return f
 }
 
 func findCommand(commands []*cli.Command, name string) *cli.Command {

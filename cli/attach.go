@@ -58,9 +58,7 @@ func attachCommand() *cli.Command {
 			case c.NArg() == 0:
 				return listAttached(c)
 			}
-			if err := loadConfig(c); errors.Is(err, block.Invalid) {
-				return usageError{commandPath(c), err}
-			} else if err != nil {
+			if err := loadConfig(c); err != nil {
 				return err
 			}
 			return attachVolume(c)
@@ -76,13 +74,8 @@ func detachCommand() *cli.Command {
 			requires root.`,
 			"sextant detach db",
 			"sextant detach /dev/nbd0"),
-		Flags: []cli.Flag{boolFlag("force", "detach even if the device is in use; data that was not yet written is lost")},
-		Action: func(c *cli.Context) error {
-			if c.NArg() != 1 {
-				return argumentCountError(c, []string{"VOLUME|DEVICE"})
-			}
-			return detachVolume(c)
-		},
+		Flags:  []cli.Flag{boolFlag("force", "detach even if the device is in use; data that was not yet written is lost")},
+		Action: withArgs([]string{"VOLUME|DEVICE"}, detachVolume),
 	}
 }
 
@@ -457,11 +450,10 @@ func expandAddresses(ctx context.Context, gateways []greet.Address, lookUp func(
 	defer cancel()
 	for _, g := range gateways {
 		host, port, err := net.SplitHostPort(g.HostPort())
-		if err != nil || net.ParseIP(host) != nil {
-			all = append(all, g)
-			continue
+		var addresses []string
+		if err == nil && net.ParseIP(host) == nil {
+			addresses, err = lookUp(ctx, host)
 		}
-		addresses, err := lookUp(ctx, host)
 		if err != nil || len(addresses) < 2 {
 			all = append(all, g)
 			continue

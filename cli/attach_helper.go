@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +18,7 @@ import (
 	"github.com/sextantdisk/sextant/attach"
 	"github.com/sextantdisk/sextant/attach/nbdlink"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
 const (
@@ -43,11 +43,8 @@ func startHelper(c *cli.Context, cfg attach.Config) error {
 		return block.Wrap(block.Unavailable, err, "cannot create a pipe to the helper")
 	}
 	defer read.Close()
-	gateways := make([]string, 0, len(cfg.Gateways))
-	for _, g := range cfg.Gateways {
-		gateways = append(gateways, string(g))
-	}
-	args := []string{"attach", "--foreground", "--patience", c.Duration("patience").String(), "--gateway", strings.Join(gateways, ",")}
+	gateways := strings.Join(sliceutil.Strings(cfg.Gateways), ",")
+	args := []string{"attach", "--foreground", "--patience", c.Duration("patience").String(), "--gateway", gateways}
 	for _, name := range []string{"client", "log-level"} {
 		if v := c.String(name); v != "" {
 			args = append(args, "--"+name, v)
@@ -144,9 +141,7 @@ func parentReporter() func(string) {
 	f := os.NewFile(3, "report")
 	syscall.CloseOnExec(3)
 	return func(s string) {
-		w := bufio.NewWriter(f)
-		_, _ = w.WriteString(s + "\n")
-		_ = w.Flush() // the parent may have exited
+		_, _ = f.WriteString(s + "\n") // the parent may have exited
 		_ = f.Close()
 	}
 }

@@ -24,7 +24,7 @@ func formatAndMount(c *cli.Context, d attach.Device) error {
 			return err
 		}
 		if blank {
-			if f, is := c.App.ErrWriter.(*os.File); is && isTerminal(f) {
+			if isTerminal(c.App.ErrWriter) {
 				notef(c, "creating an %s file system of %v on volume %s; this may take a while", fs, d.Size, d.Volume)
 			}
 			if err := runProgram(c.Context, "mkfs."+fs, d.Path()); err != nil {

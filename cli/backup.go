@@ -246,12 +246,10 @@ func deleteBackups(c *cli.Context) error {
 }
 
 func printDeleted(c *cli.Context, deleted []restore.Deleted) error {
-	all := []deletedJSON{}
 	for _, d := range deleted {
 		notef(c, "the backup of volume %s was deleted: %s", d.Volume, block.Counted(d.Objects, "object"))
-		all = append(all, deletedJSON{d.Volume, d.ID.String(), d.Objects})
 	}
-	return printResult(c, all, func(*tabwriter.Writer) {})
+	return printResult(c, jsonList(deleted, func(d restore.Deleted) deletedJSON { return deletedJSON{d.Volume, d.ID.String(), d.Objects} }), nil)
 }
 
 // storeCheckJSON reports the backup store's latency for each kind of request.

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"os"
 	"os/signal"
 	"syscall"
 	"text/tabwriter"
@@ -53,7 +52,7 @@ func exportBackup(ctx context.Context, c *cli.Context, r *restore.Client) error 
 		return usagef(c, "--to is required: name the image file, or - for standard output")
 	}
 	if to == standardOutput {
-		if f, ok := c.App.Writer.(*os.File); ok && isTerminal(f) {
+		if isTerminal(c.App.Writer) {
 			return usagef(c, "--to - writes the image to standard output, which is a terminal. Redirect it, or name a file")
 		}
 		to, export, left = "standard output", exportStream, "the image on standard output is incomplete"
@@ -76,10 +75,10 @@ func exportBackup(ctx context.Context, c *cli.Context, r *restore.Client) error 
 		return err
 	}
 	j := exportJSON{File: c.String("to"), Volume: image.Name, ID: image.At.ID.String(), Time: image.Moment.Time, Size: uint64(image.Moment.Size),
-		Data: uint64(image.Data), Damaged: []rangeJSON{}}
-	for _, x := range lost {
-		j.Damaged = append(j.Damaged, rangeJSON{uint64(x.Offset), uint64(x.Length), x.Err.Error()})
-	}
+		Data: uint64(image.Data)}
+	j.Damaged = jsonList(lost, func(x restore.LostRange) rangeJSON {
+		return rangeJSON{uint64(x.Offset), uint64(x.Length), x.Err.Error()}
+	})
 	switch at, ranges := timeparse.Format(j.Time), block.Counted(len(lost), "range"); {
 	case len(lost) == 0:
 		notef(c, "%s contains volume %s as of %s: %v, of which %v is data", to, j.Volume, at, image.Moment.Size, image.Data)

@@ -12,6 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -61,7 +62,7 @@ func flushBackup(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 		j.Saved = &done.Saved
 		notef(c, "the backup of volume %s is up to date as of %s", v.Name, timeparse.Format(done.Saved))
 	}
-	return printResult(c, j, func(*tabwriter.Writer) {})
+	return printResult(c, j, nil)
 }
 
 func claimCommand() *cli.Command {
@@ -98,7 +99,7 @@ func claimStore(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if j.Retention {
 		notef(c, "the store had a longer retention, which now applies; 'sextant cluster show' lists it")
 	}
-	return printResult(c, j, func(*tabwriter.Writer) {})
+	return printResult(c, j, nil)
 }
 
 // Expired data is removed from the backup store automatically, by the gateway that has the volume
@@ -134,7 +135,7 @@ func runGC(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err != nil {
 		return err
 	}
-	plan, err := backupPlan(m, "")()
+	plan, err := agent.NewPlan(m, clock.Real(), openStore, "")() // no gateway id: this command stores nothing
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +19,6 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
 	"github.com/sextantdisk/sextant/s3sync/objstore/s3"
-	"github.com/sextantdisk/sextant/s3sync/upload"
 )
 
 func storeFlag() *cli.StringFlag {
@@ -73,25 +71,24 @@ func findStore(ctx context.Context, c *cli.Context, m *metadata.Client) (objstor
 func clusterStore(ctx context.Context, c *cli.Context, m *metadata.Client) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	if m == nil {
-		var err error
-		if m, err = dialQuietly(c); err != nil {
-			return "", err
-		}
-		defer m.Close()
-	}
 	instead := ""
 	if findFlag(c.Command.Flags, "from") != nil {
 		instead = " (or name a store with --from or " + envVars("backup")[0] + ")"
 	}
-	all, err := m.Settings(ctx)
+	address, err := backupAddress(ctx, m)
 	if err != nil {
 		return "", block.Wrap(block.KindOf(err), err, "cannot get the backup store's address from the cluster%s", instead)
 	}
-	if address := findSetting(all, setting.Backup.Name).Text; address != "" {
+	if address != "" {
 		return address, nil
 	}
 	return "", usagef(c, "the cluster has no backup store: set one with 'sextant cluster set backup=STORE'%s", instead)
+}
+
+// backupAddress returns the cluster's backup setting, which is empty if there is no backup.
+func backupAddress(ctx context.Context, m *metadata.Client) (string, error) {
+	all, err := m.Settings(ctx)
+	return findSetting(all, setting.Backup.Name).Text, err
 }
 
 // storeRetryTimeout is how long a command retries a failing request to the backup store.
@@ -100,22 +97,16 @@ const storeRetryTimeout = time.Minute
 // withRetries wraps s so that failed requests are retried. It prints one warning if the failures
 // persist.
 func withRetries(c *cli.Context, s objstore.Store) objstore.Store {
-	var once sync.Once
-	tries := atomic.Int32{}
+	var failures atomic.Int32
 	return objstore.WithRetry(s, clock.Real(), storeRetryTimeout, func(err error) {
-		if tries.Add(1) > quietRetries {
-			once.Do(func() { fmt.Fprintf(c.App.ErrWriter, "sextant: %v; retrying\n", err) })
+		if failures.Add(1) == quietRetries+1 {
+			fmt.Fprintf(c.App.ErrWriter, "sextant: %v; retrying\n", err)
 		}
 	})
 }
 
 // quietRetries is how many failed requests are retried without a warning.
 const quietRetries = 5
-
-// backupPlan returns a function that reads the backup settings. gateway is empty for a command that stores nothing.
-func backupPlan(m *metadata.Client, gateway metadata.GatewayID) func() (upload.Plan, error) {
-	return agent.NewPlan(m, clock.Real(), openStore, gateway)
-}
 
 // checkDirectoryStore returns an error if address is a directory that the cluster's gateways would
 // refuse as a backup store (K25).
@@ -145,8 +136,7 @@ func publishBeforeDelete(ctx context.Context, m *metadata.Client, v metadata.Vol
 
 // publishAccess stores the access list and keys of v in the cluster's backup store, if there is one.
 func publishAccess(ctx context.Context, m *metadata.Client, v metadata.Volume) error {
-	settings, err := m.Settings(ctx)
-	address := findSetting(settings, setting.Backup.Name).Text
+	address, err := backupAddress(ctx, m)
 	if err != nil || address == "" {
 		return err
 	}

@@ -165,15 +165,13 @@ func renewCerts(c *cli.Context, a *ca.Authority) error {
 	if len(hosts) > 0 && c.NArg() > 1 {
 		return usagef(c, "--host is for one gateway: renew other certificates in a separate command")
 	}
-	renewed := 0
+	renewed := false
 	err = printEach(c, c.Args().Slice(), func(dir string) ([]ca.Info, error) {
 		info, err := a.Renew(dir, hosts)
-		if err == nil {
-			renewed++
-		}
+		renewed = renewed || err == nil
 		return asList(info, err)
 	})
-	if renewed > 0 {
+	if renewed {
 		notef(c, "copy the renewed certificates to their machines; no restart is needed")
 	}
 	return err
@@ -233,14 +231,12 @@ func printEach[T any](c *cli.Context, all []T, do func(T) ([]ca.Info, error)) er
 }
 
 func printCerts(c *cli.Context, infos ...ca.Info) error {
-	out := make([]certJSON, 0, len(infos))
-	for _, info := range infos {
-		out = append(out, certJSON{
-			Name: info.Name, Hosts: append([]string{}, info.Hosts...), CA: info.CA,
-			From: info.From.UTC().Format(time.RFC3339), Until: info.Until.UTC().Format(time.RFC3339),
-			Expired: !time.Now().Before(info.Until), File: info.File,
-		})
-	}
+	out := jsonList(infos, func(info ca.Info) certJSON {
+		return certJSON{
+			Name: info.Name, Hosts: append([]string{}, info.Hosts...), CA: info.CA, File: info.File,
+			From: formatRFC3339(info.From), Until: formatRFC3339(info.Until), Expired: !time.Now().Before(info.Until),
+		}
+	})
 	return printResult(c, out, func(w *tabwriter.Writer) {
 		printRow(w, "NAME", "UNTIL", "CA", "HOSTS", "FILE")
 		for i, x := range out {

@@ -94,7 +94,7 @@ func showCluster(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 	if err != nil {
 		return err
 	}
-	return printResult(c, clusterJSON{info.Cluster.String(), info.Level, toSettingsJSON(settings)}, func(w *tabwriter.Writer) {
+	return printResult(c, clusterJSON{info.Cluster.String(), info.Level, jsonList(settings, toSettingJSON)}, func(w *tabwriter.Writer) {
 		printRow(w, "cluster", info.Cluster)
 		printRow(w, "version", info.Level)
 		printRow(w)

@@ -8,7 +8,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/urfave/cli/v2"
 
@@ -77,7 +76,10 @@ func rebalance(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err != nil {
 		return err
 	}
-	out := toBalanceJSON(within, plan)
+	out := balanceJSON{Within: within, Copies: plan.Copies, Bytes: uint64(plan.Bytes), Seconds: plan.Lasts.Seconds(), Disks: []diskShareJSON{}}
+	for _, d := range plan.Disks {
+		out.Disks = append(out.Disks, diskShareJSON{string(d.Node), string(d.Zone), uint64(d.Capacity), uint64(d.Used), uint64(d.Becomes)})
+	}
 	begins := plan.Copies > 0 && !c.Bool("dry-run")
 	if c.String("output") != "json" {
 		for _, line := range balanceLines(within, plan) {
@@ -94,10 +96,7 @@ func rebalance(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		out.Begun = true
 		notef(c, "rebalancing started; 'sextant status' shows the progress")
 	}
-	if c.String("output") != "json" {
-		return nil
-	}
-	return printResult(c, out, func(*tabwriter.Writer) {})
+	return printResult(c, out, nil)
 }
 
 // callBalance invokes call with the usual admin timeout.
@@ -112,14 +111,6 @@ func confirm(c *cli.Context) bool {
 	fmt.Fprint(c.App.ErrWriter, "continue? [y/N] ")
 	answer, _ := bufio.NewReader(c.App.Reader).ReadString('\n') // EOF without an answer means no
 	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer)))
-}
-
-func toBalanceJSON(within int, p metadata.BalancePlan) balanceJSON {
-	out := balanceJSON{Within: within, Copies: p.Copies, Bytes: uint64(p.Bytes), Seconds: p.Lasts.Seconds(), Disks: []diskShareJSON{}}
-	for _, d := range p.Disks {
-		out.Disks = append(out.Disks, diskShareJSON{string(d.Node), string(d.Zone), uint64(d.Capacity), uint64(d.Used), uint64(d.Becomes)})
-	}
-	return out
 }
 
 // abbreviateNodes lists the first maxListedNodes nodes and counts the rest.

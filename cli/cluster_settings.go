@@ -13,6 +13,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/storecheck"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/suggest"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
@@ -30,24 +31,17 @@ type settingJSON struct {
 	Text    string `json:"text,omitempty"` // the value, if the unit is text
 }
 
-func toSettingsJSON(settings []metadata.SettingInForce) []settingJSON {
-	out := make([]settingJSON, 0, len(settings))
-	for _, s := range settings {
-		out = append(out, settingJSON{
-			Name: s.Name, Unit: string(s.Unit), Value: uint64(s.Value), Default: uint64(s.Standard),
-			Least: uint64(s.Least), Most: uint64(s.Most), Meaning: s.Meaning, Text: s.Text,
-		})
+func toSettingJSON(s metadata.SettingInForce) settingJSON {
+	return settingJSON{
+		Name: s.Name, Unit: string(s.Unit), Value: uint64(s.Value), Default: uint64(s.Standard),
+		Least: uint64(s.Least), Most: uint64(s.Most), Meaning: s.Meaning, Text: s.Text,
 	}
-	return out
 }
 
 // findSetting returns the named setting, or the zero value if the metadata service does not know it.
 func findSetting(all []metadata.SettingInForce, name string) metadata.SettingInForce {
-	i := slices.IndexFunc(all, func(s metadata.SettingInForce) bool { return s.Name == name })
-	if i < 0 {
-		return metadata.SettingInForce{}
-	}
-	return all[i]
+	s, _ := sliceutil.Find(all, func(s metadata.SettingInForce) bool { return s.Name == name })
+	return s
 }
 
 func settingsTable(w *tabwriter.Writer, settings []metadata.SettingInForce) {
@@ -136,27 +130,19 @@ func setSettings(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 	if retentionShortened(before, after) {
 		notef(c, "restore points older than the new limit will be deleted from the backup. To see how many, run: sextant backup gc --dry-run")
 	}
-	if c.String("output") != "json" {
-		return nil
-	}
-	return printResult(c, toSettingsJSON(after), nil)
+	return printResult(c, jsonList(after, toSettingJSON), nil)
 }
 
 // retentionShortened reports whether any retention period for restore points was shortened.
 func retentionShortened(before, after []metadata.SettingInForce) bool {
-	kept := []string{setting.KeepSeconds.Name, setting.KeepDays.Name, setting.KeepWeeks.Name}
-	return slices.ContainsFunc(after, func(s metadata.SettingInForce) bool {
-		return slices.Contains(kept, s.Name) && slices.ContainsFunc(before,
-			func(b metadata.SettingInForce) bool { return b.Name == s.Name && s.Value < b.Value })
+	return slices.ContainsFunc([]string{setting.KeepSeconds.Name, setting.KeepDays.Name, setting.KeepWeeks.Name}, func(name string) bool {
+		return findSetting(after, name).Value < findSetting(before, name).Value
 	})
 }
 
 // checkSettingName returns an error that lists the valid settings if name is not one of them.
 func checkSettingName(settings []metadata.SettingInForce, name string) error {
-	var names []string
-	for _, s := range settings {
-		names = append(names, s.Name)
-	}
+	names := sliceutil.Map(settings, func(s metadata.SettingInForce) string { return s.Name })
 	if slices.Contains(names, name) {
 		return nil
 	}

@@ -89,16 +89,10 @@ func dialQuietly(c *cli.Context) (*metadata.Client, error) {
 	return m, nil
 }
 
-// isTLSFailure reports whether a connection failure is due to TLS or certificates. The text of such
-// a failure already tells the operator what to do.
-func isTLSFailure(reason string) bool {
-	return strings.Contains(reason, " TLS") || strings.Contains(reason, " certificate")
-}
-
 // explainTLSRequired returns an explanation if the metadata service closed the connection because it
 // requires TLS, and "" otherwise.
-func explainTLSRequired(ctx context.Context, p *certs.Peers, addrs []string, reason string) string {
-	if p.Secret() || !closedByPeer(reason) || !slices.ContainsFunc(addrs, func(a string) bool { return acceptsTLS(ctx, a) }) {
+func explainTLSRequired(ctx context.Context, p *certs.Peers, addrs []string, cause failureCause) string {
+	if p.Secret() || !cause.closedByPeer() || !slices.ContainsFunc(addrs, func(a string) bool { return acceptsTLS(ctx, a) }) {
 		return ""
 	}
 	where := "the metadata service at " + strings.Join(addrs, ", ") + " requires TLS: "
@@ -114,9 +108,8 @@ func acceptsTLS(ctx context.Context, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	c, err := (&tls.Dialer{NetDialer: &net.Dialer{}, Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", address)
-	if err != nil {
-		return false
+	if err == nil {
+		c.Close()
 	}
-	c.Close()
-	return true
+	return err == nil
 }

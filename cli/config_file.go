@@ -21,15 +21,26 @@ import (
 )
 
 // loadConfig applies the --config file to the flags that are not set on the command line or in the
-// environment.
+// environment. An invalid file is a usage error.
 func loadConfig(c *cli.Context) error {
 	name := c.String("config")
 	if name == "" {
 		return nil
 	}
-	values, err := readConfig(name)
+	raw, err := os.ReadFile(name)
 	if err != nil {
-		return err
+		return block.Wrap(block.NotFound, err, "config file")
+	}
+	if err := applyConfig(c, name, raw); err != nil {
+		return usageError{commandPath(c), err}
+	}
+	return nil
+}
+
+func applyConfig(c *cli.Context, name string, raw []byte) error {
+	values, err := parseConfig(raw)
+	if err != nil {
+		return block.Wrap(block.Invalid, err, "config file %s", name)
 	}
 	flags := slices.DeleteFunc(slices.Clone(c.Command.Flags), func(f cli.Flag) bool { return f == cli.HelpFlag || f.Names()[0] == "config" })
 	for _, key := range slices.Sorted(maps.Keys(values)) {
@@ -57,19 +68,6 @@ func loadConfig(c *cli.Context) error {
 		}
 	}
 	return nil
-}
-
-// readConfig reads a TOML file. Error kinds: NotFound, Invalid.
-func readConfig(name string) (map[string]any, error) {
-	raw, err := os.ReadFile(name)
-	if err != nil {
-		return nil, block.Wrap(block.NotFound, err, "config file")
-	}
-	values, err := parseConfig(raw)
-	if err != nil {
-		return nil, block.Wrap(block.Invalid, err, "config file %s", name)
-	}
-	return values, nil
 }
 
 func parseConfig(raw []byte) (map[string]any, error) {

@@ -64,7 +64,9 @@ func runConsole(c *cli.Context) error {
 	if err != nil {
 		return nameListenFlag(c, err, "listen")
 	}
-	auth.watchCerts(c.Context, d.log)
+	if auth.certs != nil {
+		go auth.certs.Follow(c.Context, d.log, reloadSignals(), func() {})
+	}
 	pages := serveConsole(c, d.log, client, l, auth, c.String("data"))
 	defer pages.Close()
 	d.announce("console", auth.url(l))
@@ -72,9 +74,14 @@ func runConsole(c *cli.Context) error {
 }
 
 // serveConsole starts the web console on l. If dir is not empty, chart history is saved there.
-func serveConsole(c *cli.Context, log *slog.Logger, m *metadata.Client, l net.Listener, d consoleAuth, dir string) *console.Console {
+func serveConsole(c *cli.Context, log *slog.Logger, m *metadata.Client, l net.Listener, auth consoleAuth, dir string) *console.Console {
 	cfg := console.Config{Cluster: m, Past: consoleHistory(c, m), Hosts: listValue(c, "host"), Version: c.App.Version, Clock: clock.Real(), Logger: log}
-	d.apply(&cfg)
+	if auth.certs != nil {
+		cfg.TLS, cfg.Certified = auth.certs.TLS(), auth.certs.IsFor
+	}
+	if auth.users != nil {
+		cfg.Admits = auth.users.Admits
+	}
 	if dir != "" {
 		file := filepath.Join(dir, "charts")
 		cfg.Charts, _ = os.ReadFile(file) // may not exist yet
@@ -163,23 +170,6 @@ func missingAuthFlags(hasTLS, hasUsers bool) string {
 		all = append(all, "--users FILE")
 	}
 	return strings.Join(all, " and ")
-}
-
-// apply adds the TLS and login settings to cfg.
-func (a consoleAuth) apply(cfg *console.Config) {
-	if a.certs != nil {
-		cfg.TLS, cfg.Certified = a.certs.TLS(), a.certs.IsFor
-	}
-	if a.users != nil {
-		cfg.Admits = a.users.Admits
-	}
-}
-
-// watchCerts reloads certificates in the background until ctx is done.
-func (a consoleAuth) watchCerts(ctx context.Context, log *slog.Logger) {
-	if a.certs != nil {
-		go a.certs.Follow(ctx, log, reloadSignals(), func() {})
-	}
 }
 
 // url returns the console's URL.

@@ -234,12 +234,10 @@ func notifySystemd(facts ...string) {
 	if name == "" {
 		return
 	}
-	c, err := net.Dial("unixgram", name)
-	if err != nil {
-		return
+	if c, err := net.Dial("unixgram", name); err == nil {
+		_, _ = c.Write([]byte(strings.Join(facts, "\n")))
+		_ = c.Close()
 	}
-	_, _ = c.Write([]byte(strings.Join(facts, "\n")))
-	_ = c.Close()
 }
 
 // nameListenFlag rewrites a listen error to name the flag that supplied the address. Other errors are

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -17,6 +18,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/gateway"
 	"github.com/sextantdisk/sextant/internal/memlimit"
 	"github.com/sextantdisk/sextant/internal/segmentnode"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/raftnode"
@@ -135,10 +137,7 @@ func runDev(c *cli.Context) error {
 
 // devSocket returns the path of the Unix socket, or "" if that path would be too long.
 func devSocket(d *daemon, dir string) string {
-	socket := d.c.String("nbd-socket")
-	if socket == "" {
-		socket = filepath.Join(dir, "nbd.sock")
-	}
+	socket := cmp.Or(d.c.String("nbd-socket"), filepath.Join(dir, "nbd.sock"))
 	if len(socket) > socketPathMax {
 		d.log.Warn("not listening on a Unix socket, because its path would be too long; choose a shorter one with --nbd-socket", "path",
 			socket, "characters", len(socket), "at_most", socketPathMax)
@@ -148,15 +147,12 @@ func devSocket(d *daemon, dir string) string {
 }
 
 // startDevSegments starts six segment daemons concurrently. They share one repair worker, because
-// repairing one volume at a time is enough.
+// repairing one volume at a time is enough. After an error, it returns those that did start.
 func startDevSegments(ctx context.Context, d *daemon, client *metadata.Client, worker *gateway.RepairWorker, dir string) ([]*segmentd.Server, error) {
-	type started struct {
-		s   *segmentd.Server
-		err error
-	}
-	results := make(chan started)
-	for i := range devZones * devPerZone {
-		go func() {
+	segments, errs := make([]*segmentd.Server, devZones*devPerZone), make([]error, devZones*devPerZone)
+	var wg sync.WaitGroup
+	for i := range segments {
+		wg.Go(func() {
 			name := fmt.Sprintf("segment-%d", i)
 			m := d.metrics.With("daemon", name)
 			cfg := segmentConfig(d.log.With("daemon", i), segmentd.Config{
@@ -168,23 +164,14 @@ func startDevSegments(ctx context.Context, d *daemon, client *metadata.Client, w
 			})
 			cfg.Registry = sharedDiskRegistry{&segmentnode.Registry{Client: client, Worker: worker}}
 			s, err := segmentd.Start(ctx, cfg)
-			if err == nil {
+			if errs[i] = err; err == nil {
+				segments[i] = s
 				segmentnode.RegisterMetrics(m, s)
 			}
-			results <- started{s, err}
-		}()
+		})
 	}
-	var segments []*segmentd.Server
-	var failed error
-	for range devZones * devPerZone {
-		r := <-results
-		if r.err != nil {
-			failed = errors.Join(failed, r.err)
-			continue
-		}
-		segments = append(segments, r.s)
-	}
-	return segments, failed
+	wg.Wait()
+	return sliceutil.Filter(segments, func(s *segmentd.Server) bool { return s != nil }), errors.Join(errs...)
 }
 
 // sharedDiskRegistry makes each daemon report a sixth of the free space, because all six share one
@@ -219,15 +206,11 @@ func ensureVolume(ctx context.Context, client *metadata.Client, name string, siz
 }
 
 func devHealth(n *raftnode.Node, segments []*segmentd.Server) error {
-	if err := n.Err(); err != nil {
-		return err
-	}
+	err := n.Err()
 	for _, s := range segments {
-		if err := s.Failed(); err != nil {
-			return err
-		}
+		err = cmp.Or(err, s.Failed())
 	}
-	return nil
+	return err
 }
 
 func devBackupFlag() cli.Flag {
@@ -252,17 +235,12 @@ func configureDevBackup(ctx context.Context, d *daemon, m *metadata.Client, data
 		to = at.String()
 	}
 	set := func() error {
-		all, err := m.Settings(ctx)
+		current, err := backupAddress(ctx, m)
 		if err != nil {
 			return err
 		}
-		for _, s := range all {
-			if s.Name != setting.Backup.Name {
-				continue
-			}
-			if at, err := objstore.ParseAddress(s.Text); s.Text == to || !given && err == nil && !at.Spare {
-				return nil
-			}
+		if at, err := objstore.ParseAddress(current); current == to || !given && err == nil && !at.Spare {
+			return nil
 		}
 		_, err = m.SetSettings(ctx, []metadata.SettingText{{Name: setting.Backup.Name, Value: to}})
 		return err

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -47,17 +48,14 @@ func metadataCommand() *cli.Command {
 // startMemberWaitReporter reports what a starting member is waiting for: one of the members in join, or a
 // leader.
 func startMemberWaitReporter(d *daemon, join []string) *waitReporter {
-	w := &waitReporter{report: d.logWaiting, diagnose: func(ctx context.Context, _ string) string {
+	w := &waitReporter{report: d.logWaiting, diagnose: func(ctx context.Context, _ string) (string, bool) {
 		switch {
 		case d.c.IsSet("accept-older") || d.c.Bool("alone"):
-			return "" // the member logs this itself
+			return "", false // the member logs this itself
 		case len(join) == 0:
-			return "no leader yet: a majority of the members must be running"
+			return "no leader yet: a majority of the members must be running", false
 		}
-		if why := probeListeners(ctx, join, ""); why != "" {
-			return why
-		}
-		return "the members at " + strings.Join(join, ", ") + " have not responded yet"
+		return cmp.Or(probeListeners(ctx, join, ""), "the members at "+strings.Join(join, ", ")+" have not responded yet"), false
 	}}
 	return w.start(d.c.Context)
 }
@@ -113,11 +111,11 @@ const (
 // an election may need segment daemons or members that are started only after this member reports
 // ready.
 func awaitLeader(ctx context.Context, n *raftnode.Node) error {
-	patience := leaderTimeout
+	timeout := leaderTimeout
 	if n.New() {
-		patience = joinTimeout
+		timeout = joinTimeout
 	}
-	short, cancel := context.WithTimeout(ctx, patience)
+	short, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := n.AwaitReady(short)
 	if short.Err() != nil {

@@ -99,10 +99,10 @@ func runSegment(c *cli.Context) error {
 		Listen: c.String("listen"), Capacity: capacity, Store: store, Certs: d.peers,
 		ScrubEvery: time.Duration(days) * 24 * time.Hour,
 	})
-	// After a cluster-wide power failure the metadata service waits for half of the segment
-	// daemons. Report ready early, so that a sequential startup does not block on this daemon.
 	worker := gateway.NewRepairWorker(client, d.log)
 	defer worker.Close()
+	// After a cluster-wide power failure the metadata service waits for half of the segment
+	// daemons. Report ready early, so that a sequential startup does not block on this daemon.
 	early := func(r segmentd.Registration) { d.printReady("listen", r.Address, "node", string(r.Identity.Node)) }
 	cfg.Registry = &segmentnode.Registry{Client: client, Worker: worker, Awaited: early}
 	s, err := segmentd.Start(c.Context, cfg)
@@ -164,10 +164,7 @@ func machineName(c *cli.Context) (string, error) {
 
 // hostName returns the host name, or "" if it does not identify the machine.
 func hostName() string {
-	name, err := os.Hostname()
-	if err != nil {
-		return ""
-	}
+	name, _ := os.Hostname() // "" after an error
 	return usableHostName(name)
 }
 

@@ -36,14 +36,12 @@ func asDaemon(err error) error {
 
 // exitStatus returns the process exit status for err.
 func exitStatus(err error) int {
-	var usage usageError
-	var daemon daemonError
 	switch {
 	case err == nil:
 		return exitOK
-	case errors.As(err, &usage):
+	case errors.As(err, new(usageError)):
 		return exitUsage
-	case errors.As(err, &daemon) && isPermanent(err):
+	case errors.As(err, new(daemonError)) && isPermanent(err):
 		return exitPermanent
 	}
 	return exitFailed
@@ -53,14 +51,8 @@ func exitStatus(err error) int {
 // wrong or damaged data directory does not fix itself. Getting answers from two clusters is not
 // permanent, because it stops when the operator stops the wrong cluster.
 func isPermanent(err error) bool {
-	var two *metadata.TwoClusters
-	if errors.As(err, &two) || errors.Is(err, context.Canceled) {
+	if errors.As(err, new(*metadata.TwoClusters)) || errors.Is(err, context.Canceled) {
 		return false
 	}
-	for _, k := range []block.Kind{block.Mismatch, block.Version, block.Corrupt} {
-		if errors.Is(err, k) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(err, block.Mismatch) || errors.Is(err, block.Version) || errors.Is(err, block.Corrupt)
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"log/slog"
 	"os"
 	"slices"
@@ -53,9 +52,7 @@ func withConfig(action cli.ActionFunc) cli.ActionFunc {
 		if c.Args().Present() {
 			return usagef(c, "unexpected argument %s", quoteArgs(c, c.Args().Slice()[:1]))
 		}
-		if err := loadConfig(c); errors.Is(err, block.Invalid) {
-			return usageError{commandPath(c), err}
-		} else if err != nil {
+		if err := loadConfig(c); err != nil {
 			return err
 		}
 		for _, f := range c.Command.Flags {

@@ -9,12 +9,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/logstore"
 )
 
 func inspectCommand() *cli.Command {
 	const logDir = "\n\nDIR is the directory \"log\" in the data directory of a stopped segment daemon."
+	dir := []string{"DIR"}
 	return &cli.Command{
 		Name: "inspect", Usage: "examine a segment daemon's log or a backup object",
 		Description: describe(`These commands are for debugging. They read local files, change nothing, and need no cluster.`),
@@ -23,19 +25,19 @@ func inspectCommand() *cli.Command {
 				Name: "log", ArgsUsage: "DIR", Usage: "print a log's files, batches and damage",
 				Description: describe(`Reads the entire log. The exit status is 1 if it is damaged. JSON output has one object per line.`+logDir,
 					"sextant inspect log /var/lib/sextant/a1/log"),
-				Flags: []cli.Flag{outputFlag(), boolFlag("records", "print every record")}, Action: inspectLog,
+				Flags: []cli.Flag{outputFlag(), boolFlag("records", "print every record")}, Action: withArgs(dir, inspectLog),
 			},
 			{
 				Name: "index", ArgsUsage: "DIR", Usage: "print the segments in a log",
 				Description: describe(`Shows each segment's SCL, floor, promised epoch and live bytes.`+logDir,
 					"sextant inspect index /var/lib/sextant/a1/log"),
-				Flags: []cli.Flag{outputFlag()}, Action: inspectIndex,
+				Flags: []cli.Flag{outputFlag()}, Action: withArgs(dir, inspectIndex),
 			},
 			{
 				Name: "checkpoint", ArgsUsage: "DIR", Usage: "print a log's checkpoints",
 				Description: describe(`Shows which checkpoint the daemon would start from. The exit status is 1 if one is damaged.`+logDir,
 					"sextant inspect checkpoint /var/lib/sextant/a1/log"),
-				Flags: []cli.Flag{outputFlag()}, Action: inspectCheckpoint,
+				Flags: []cli.Flag{outputFlag()}, Action: withArgs(dir, inspectCheckpoint),
 			},
 			{
 				Name: "backup", ArgsUsage: "FILE", Usage: "print and verify an object from a backup store",
@@ -43,30 +45,26 @@ func inspectCommand() *cli.Command {
 					FILE is a pack or a manifest. For a pack, the command prints its restore points and the amount of
 					data in each group, and verifies all checksums. JSON output has one object per line.`,
 					"sextant inspect backup downloaded-pack"),
-				Flags: []cli.Flag{outputFlag()}, Action: inspectBackup,
+				Flags: []cli.Flag{outputFlag()}, Action: withArgs([]string{"FILE"}, inspectBackup),
 			},
 		},
 	}
 }
 
 func inspectLog(c *cli.Context) error {
-	if c.NArg() != 1 {
-		return argumentCountError(c, []string{"DIR"})
-	}
-	out := itemPrinter{c: c}
 	in := logstore.Inspector{
-		File:   func(f logstore.FileInfo) error { return out.item("file", f) },
-		Batch:  func(b logstore.BatchInfo) error { return out.item("batch", b) },
-		Damage: func(d logstore.Damage) error { return out.item("damage", d) },
+		File:   func(f logstore.FileInfo) error { return printItem(c, "file", f) },
+		Batch:  func(b logstore.BatchInfo) error { return printItem(c, "batch", b) },
+		Damage: func(d logstore.Damage) error { return printItem(c, "damage", d) },
 	}
 	if c.Bool("records") {
-		in.Record = func(r logstore.RecordInfo) error { return out.item("record", r) }
+		in.Record = func(r logstore.RecordInfo) error { return printItem(c, "record", r) }
 	}
 	sum, err := logstore.Inspect(vfs.OS(), c.Args().First(), in)
 	if err != nil {
 		return err
 	}
-	if err := out.item("summary", sum); err != nil {
+	if err := printItem(c, "summary", sum); err != nil {
 		return err
 	}
 	if sum.Damages > 0 {
@@ -76,20 +74,13 @@ func inspectLog(c *cli.Context) error {
 	return nil
 }
 
-// itemPrinter prints one item per line.
-type itemPrinter struct{ c *cli.Context }
-
-func (p itemPrinter) item(kind string, v any) error {
-	onPrint(p.c, kind, v)
-	if p.c.String("output") == "json" {
-		raw, err := json.Marshal(v)
-		if err != nil {
-			return err
-		}
-		_, err = fmt.Fprintf(p.c.App.Writer, "{%q:%s}\n", kind, raw)
-		return err
+// printItem prints one line of a command that prints one item per line.
+func printItem(c *cli.Context, kind string, v any) error {
+	onPrint(c, kind, v)
+	if c.String("output") == "json" {
+		return json.NewEncoder(c.App.Writer).Encode(map[string]any{kind: v})
 	}
-	_, err := fmt.Fprintf(p.c.App.Writer, "%-8s %+v\n", kind, v)
+	_, err := fmt.Fprintf(c.App.Writer, "%-8s %+v\n", kind, v)
 	return err
 }
 
@@ -104,9 +95,6 @@ type indexJSON struct {
 }
 
 func inspectIndex(c *cli.Context) (err error) {
-	if c.NArg() != 1 {
-		return argumentCountError(c, []string{"DIR"})
-	}
 	disk, err := logstore.Identify(vfs.OS(), c.Args().First())
 	if err != nil {
 		return err
@@ -130,9 +118,6 @@ func inspectIndex(c *cli.Context) (err error) {
 }
 
 func inspectCheckpoint(c *cli.Context) error {
-	if c.NArg() != 1 {
-		return argumentCountError(c, []string{"DIR"})
-	}
 	all, err := logstore.InspectCheckpoints(vfs.OS(), c.Args().First())
 	if err != nil {
 		return err
@@ -144,13 +129,7 @@ func inspectCheckpoint(c *cli.Context) error {
 	}); err != nil {
 		return err
 	}
-	bad := 0
-	for i := range all {
-		if all[i].Damage != "" {
-			bad++
-		}
-	}
-	if bad > 0 {
+	if bad := sliceutil.Count(all, func(p logstore.CheckpointInfo) bool { return p.Damage != "" }); bad > 0 {
 		return block.Errorf(block.Corrupt, "found %s; start the daemon, which ignores damaged checkpoints and writes a new one",
 			block.Counted(bad, "damaged checkpoint"))
 	}

@@ -47,17 +47,14 @@ type mergedJSON struct {
 // inspectBackup prints the contents of a pack or manifest. For a pack, it also reads and verifies
 // all data.
 func inspectBackup(c *cli.Context) error {
-	if c.NArg() != 1 {
-		return argumentCountError(c, []string{"FILE"})
-	}
 	b, err := os.ReadFile(c.Args().First())
 	if err != nil {
 		return err
 	}
-	r, out := pack.NewReader(), itemPrinter{c: c}
+	r := pack.NewReader()
 	m, err := r.Manifest(b)
 	if err == nil {
-		return printManifest(out, m)
+		return printManifest(c, m)
 	}
 	if errors.Is(err, block.Version) {
 		return err
@@ -71,37 +68,37 @@ func inspectBackup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	err = out.item("pack", packJSON{p.Cluster.String(), p.Volume.String(), p.VolumeName, p.Name.String(), p.Follows.String(), uint64(p.GroupSize)})
+	err = printItem(c, "pack", packJSON{p.Cluster.String(), p.Volume.String(), p.VolumeName, p.Name.String(), p.Follows.String(), uint64(p.GroupSize)})
 	for _, m := range p.Moments {
 		j := restorePointJSON{Number: uint64(m.Number), Time: m.Time, Size: uint64(m.Size), Lacks: m.Lacks}
 		if m.Origin != nil {
 			j.Origin = m.Origin.Volume.String()
 		}
-		err = errors.Join(err, out.item("moment", j))
+		err = errors.Join(err, printItem(c, "moment", j))
 	}
 	for i := range p.Parts {
 		if err != nil {
 			return err
 		}
-		err = printPart(out, p, &p.Parts[i])
+		err = printPart(c, p, &p.Parts[i])
 	}
 	return err
 }
 
-func printManifest(out itemPrinter, m *pack.Manifest) error {
-	err := out.item("manifest", packJSON{m.Cluster.String(), m.Volume.String(), m.VolumeName, m.Name.String(), m.Log.String(), uint64(m.GroupSize)})
+func printManifest(c *cli.Context, m *pack.Manifest) error {
+	err := printItem(c, "manifest", packJSON{m.Cluster.String(), m.Volume.String(), m.VolumeName, m.Name.String(), m.Log.String(), uint64(m.GroupSize)})
 	for _, r := range m.Runs {
 		j := mergedJSON{Level: r.Level, First: uint64(r.First), Last: uint64(r.Last), Packs: len(r.Files)}
 		for _, f := range r.Files {
 			j.Bytes += uint64(f.Size)
 		}
-		err = errors.Join(err, out.item("run", j))
+		err = errors.Join(err, printItem(c, "run", j))
 	}
 	return err
 }
 
 // printPart verifies one group's data in a pack and prints its size.
-func printPart(out itemPrinter, p *pack.Pack, part *pack.Part) error {
+func printPart(c *cli.Context, p *pack.Pack, part *pack.Part) error {
 	t, err := p.Table(part)
 	if err != nil || t == nil {
 		return err
@@ -118,5 +115,5 @@ func printPart(out itemPrinter, p *pack.Pack, part *pack.Part) error {
 	if err := p.Verify(t); err != nil {
 		return err
 	}
-	return out.item("group", j)
+	return printItem(c, "group", j)
 }

@@ -24,25 +24,49 @@ const (
 	// maxReasonAge is how long a call's failure reason stays relevant: one attempt plus the pause
 	// after it.
 	maxReasonAge = 6 * time.Second
-	// grpcPrefaceError appears in gRPC's error when the peer speaks another protocol. gRPC reports
-	// transport errors only as text.
-	grpcPrefaceError = "preface"
 	// probeTimeout bounds a probe for whether anything listens on an address.
 	probeTimeout = 500 * time.Millisecond
 )
 
-// closedByPeer reports whether a call failed because the peer closed the connection. gRPC notices
-// that either when it reads the preface or when it writes, whichever comes first.
-func closedByPeer(reason string) bool {
-	return strings.Contains(reason, grpcPrefaceError) || strings.Contains(reason, syscall.ECONNRESET.Error()) || strings.Contains(reason, syscall.EPIPE.Error())
+// failureCause is why a call did not reach the metadata leader.
+type failureCause int
+
+const (
+	causeOther     failureCause = iota
+	causeTLS                    // a certificate was rejected or is missing; the reason already says what to do
+	causeNoPreface              // the peer did not start to speak gRPC: it uses another protocol, or hung up
+	causeReset                  // the peer hung up while the client was writing
+	causeNoLeader               // a member answered that there is no leader
+)
+
+// closedByPeer reports whether the peer may have closed the connection. gRPC notices that either
+// when it reads the preface or when it writes, whichever comes first.
+func (c failureCause) closedByPeer() bool { return c == causeNoPreface || c == causeReset }
+
+// classifyFailure is the only place where this package matches the text of a failed call. There is
+// no type or code to use instead: gRPC reports every transport error as Unavailable with the cause
+// flattened into its message, released members send only text about a missing leader, and the
+// released metadata.Options.Waits takes a string. An unrecognized reason is still retried and shown.
+func classifyFailure(reason string) failureCause {
+	switch {
+	case strings.Contains(reason, " TLS"), strings.Contains(reason, " certificate"):
+		return causeTLS
+	case strings.Contains(reason, "preface"):
+		return causeNoPreface
+	case strings.Contains(reason, syscall.ECONNRESET.Error()), strings.Contains(reason, syscall.EPIPE.Error()):
+		return causeReset
+	case strings.HasSuffix(reason, "does not lead"), strings.HasSuffix(reason, "knows no leader"):
+		return causeNoLeader
+	}
+	return causeOther
 }
 
 // waitReporter reports what a command or daemon is waiting for. It runs one goroutine until stop is
 // called.
 type waitReporter struct {
 	// diagnose describes what is being waited for, or returns "" if there is nothing to report.
-	// reason is the error of the last failed call, if any.
-	diagnose func(ctx context.Context, reason string) string
+	// reason is the error of the last failed call, if any. permanent means that retrying cannot help.
+	diagnose func(ctx context.Context, reason string) (what string, permanent bool)
 	report   func(what string)
 	// cancelCalls, if not nil, cancels the pending calls. It is set for interactive commands, which
 	// report failures immediately and give up when waiting cannot help.
@@ -74,7 +98,7 @@ func (w *waitReporter) stop() {
 
 // failed records the reason for a failed call that will be retried.
 func (w *waitReporter) failed(reason string) {
-	if isTLSFailure(reason) || closedByPeer(reason) {
+	if cause := classifyFailure(reason); cause == causeTLS || cause.closedByPeer() {
 		w.tlsFailures.Add(1)
 	} else {
 		w.tlsFailures.Store(0)
@@ -118,7 +142,7 @@ func (w *waitReporter) run(ctx context.Context) {
 		if time.Since(reported) < waitReportInterval-firstReportAfter {
 			continue
 		}
-		what := w.diagnose(ctx, reason)
+		what, _ := w.diagnose(ctx, reason)
 		if what == "" || ctx.Err() != nil {
 			continue
 		}
@@ -133,8 +157,8 @@ func (w *waitReporter) run(ctx context.Context) {
 // abortOnTLSFailure cancels the calls and returns true if they fail because of certificates.
 // Retrying would not help.
 func (w *waitReporter) abortOnTLSFailure(ctx context.Context, reason string) bool {
-	what := w.diagnose(ctx, reason)
-	if !isTLSFailure(what) {
+	what, permanent := w.diagnose(ctx, reason)
+	if !permanent {
 		return false
 	}
 	w.mu.Lock()
@@ -173,15 +197,13 @@ func dialMetadata(c *cli.Context, peers *certs.Peers, cancel context.CancelFunc,
 	if !c.IsSet("metadata") {
 		where = " (the default)"
 	}
-	w := &waitReporter{cancelCalls: cancel, members: len(addrs), report: report, diagnose: func(ctx context.Context, reason string) string {
-		if cause := probeListeners(ctx, addrs, where); cause != "" || reason == "" {
-			return cause
+	diagnose := func(ctx context.Context, reason string) (string, bool) {
+		if what := probeListeners(ctx, addrs, where); what != "" || reason == "" {
+			return what, false
 		}
-		if demand := explainTLSRequired(ctx, peers, addrs, reason); demand != "" {
-			return demand
-		}
-		return explainFailure(reason, strings.Join(addrs, ", "))
-	}}
+		return explainFailure(ctx, peers, addrs, reason)
+	}
+	w := &waitReporter{cancelCalls: cancel, members: len(addrs), report: report, diagnose: diagnose}
 	w.start(c.Context)
 	m, err := metadata.Dial(addrs, metadata.Options{Waits: w.failed, Peers: peers})
 	if err != nil {
@@ -225,15 +247,21 @@ func probeListeners(ctx context.Context, addrs []string, where string) string {
 	return strings.Join(others, "; ")
 }
 
-// explainFailure describes in plain words why calls fail although the members accept connections.
-func explainFailure(reason, addrs string) string {
-	switch {
-	case isTLSFailure(reason):
-		return reason
-	case strings.Contains(reason, grpcPrefaceError):
-		return fmt.Sprintf("the server at %s is not a metadata service: is that an --http address, or the address of another daemon?", addrs)
-	case strings.HasSuffix(reason, "does not lead") || strings.HasSuffix(reason, "knows no leader"):
-		return fmt.Sprintf("the metadata service at %s has no leader: a majority of its members must be running", addrs)
+// explainFailure describes why calls fail although the members accept connections. permanent is true
+// if the cause is the TLS configuration.
+func explainFailure(ctx context.Context, peers *certs.Peers, addrs []string, reason string) (what string, permanent bool) {
+	cause, list := classifyFailure(reason), strings.Join(addrs, ", ")
+	if demand := explainTLSRequired(ctx, peers, addrs, cause); demand != "" {
+		return demand, true
 	}
-	return "no response from a metadata leader: " + reason
+	switch cause {
+	case causeTLS:
+		return reason, true
+	case causeNoPreface:
+		return fmt.Sprintf("the server at %s is not a metadata service: is that an --http address, or the address of another daemon?", list), false
+	case causeNoLeader:
+		return fmt.Sprintf("the metadata service at %s has no leader: a majority of its members must be running", list), false
+	default:
+		return "no response from a metadata leader: " + reason, false
+	}
 }

@@ -21,7 +21,7 @@ func TestTLSIsSuggestedHoweverTheConnectionEnds(t *testing.T) {
 		if w.failed(reason); w.tlsFailures.Load() != 1 {
 			t.Errorf("%q does not count as a refusal", reason)
 		}
-		if got := explainTLSRequired(t.Context(), nil, []string{server.Listener.Addr().String()}, reason); !strings.Contains(got, "requires TLS") {
+		if got := explainTLSRequired(t.Context(), nil, []string{server.Listener.Addr().String()}, classifyFailure(reason)); !strings.Contains(got, "requires TLS") {
 			t.Errorf("%q is explained as %q", reason, got)
 		}
 	}
@@ -30,7 +30,7 @@ func TestTLSIsSuggestedHoweverTheConnectionEnds(t *testing.T) {
 // TestWaitReporter checks that a daemon reports a wait after a second and a command reports it
 // immediately. Nothing is reported if nothing is wrong.
 func TestWaitReporter(t *testing.T) {
-	why := func(_ context.Context, reason string) string { return "x" + reason }
+	why := func(_ context.Context, reason string) (string, bool) { return "x" + reason, false }
 	for _, interactive := range []bool{false, true} {
 		reported := make(chan string, 10)
 		end := map[bool]context.CancelFunc{true: func() {}}[interactive]
@@ -49,7 +49,7 @@ func TestWaitReporter(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 	}
-	w := (&waitReporter{diagnose: func(context.Context, string) string { return "" },
+	w := (&waitReporter{diagnose: func(context.Context, string) (string, bool) { return "", false },
 		report: func(string) { t.Error("reported a wait although nothing is wrong") }}).start(t.Context())
 	<-time.After(firstReportAfter * 11 / 10)
 	w.stop()

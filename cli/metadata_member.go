@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -98,12 +99,7 @@ func removeMember(ctx context.Context, c *cli.Context, m *metadata.Client) error
 
 // removalSummary describes the state of the metadata service after a member was removed.
 func removalSummary(id string, left []memberJSON) string {
-	up := 0
-	for _, m := range left {
-		if m.Role != roleDown {
-			up++
-		}
-	}
+	up := sliceutil.Count(left, func(m memberJSON) bool { return m.Role != roleDown })
 	line := fmt.Sprintf("removed member %s; %d of %d remaining members are up", id, up, len(left))
 	if spare := up - len(left)/2 - 1; spare <= 0 {
 		line += "\nwarning: one more failure would stop the metadata service. " +

@@ -254,11 +254,7 @@ func listNodes(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err != nil {
 		return err
 	}
-	out := make([]nodeJSON, 0, len(nodes))
-	for _, n := range nodes {
-		out = append(out, toNodeJSON(n))
-	}
-	return printResult(c, out, func(w *tabwriter.Writer) { nodeTable(w, nodes) })
+	return printResult(c, jsonList(nodes, toNodeJSON), func(w *tabwriter.Writer) { nodeTable(w, nodes) })
 }
 
 func showNode(ctx context.Context, c *cli.Context, m *metadata.Client) error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -145,10 +146,7 @@ func replaceNodeCommand() *cli.Command {
 }
 
 func replaceNodes(ctx context.Context, c *cli.Context, m *metadata.Client) error {
-	var ids []block.NodeID
-	for _, a := range c.Args().Slice() {
-		ids = append(ids, block.NodeID(a))
-	}
+	ids := sliceutil.Map(c.Args().Slice(), func(a string) block.NodeID { return block.NodeID(a) })
 	if err := m.ReplaceNodes(ctx, ids, block.NodeID(c.String("to"))); err != nil {
 		return err
 	}

@@ -50,11 +50,7 @@ func toPGJSON(p metadata.PGConfig) pgJSON {
 		})
 	}
 	for _, set := range p.Sets {
-		ids := []string{}
-		for _, i := range set {
-			ids = append(ids, p.Segments[i].ID.String())
-		}
-		out.Sets = append(out.Sets, ids)
+		out.Sets = append(out.Sets, jsonList(set, func(i int) string { return p.Segments[i].ID.String() }))
 	}
 	if zone, ok := p.Without(); ok {
 		out.Without = string(zone)
@@ -149,10 +145,7 @@ func listGroups(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err != nil {
 		return err
 	}
-	out := make([]pgJSON, 0, len(pgs))
-	for _, p := range pgs {
-		out = append(out, toPGJSON(p))
-	}
+	out := jsonList(pgs, toPGJSON)
 	return printResult(c, out, func(w *tabwriter.Writer) { pgTable(w, out) })
 }
 

@@ -55,13 +55,12 @@ func digestGroup(ctx context.Context, c *cli.Context, m *metadata.Client, volume
 	if err != nil {
 		return err
 	}
-	q := wireclient.Comparison{Clock: clock.Real(), Certs: m.Peers(), Cluster: info.Cluster, Volume: v.ID, PG: p.Index,
-		Bytes: v.Geometry.PGBytes(p.Index), Deep: c.Bool("deep")}
-	for i, s := range p.Segments {
-		if p.Out(i) {
-			continue // a dropped copy receives no writes (R29)
+	q := newComparison(m, info.Cluster, v.ID, &p)
+	q.Bytes, q.Deep = v.Geometry.PGBytes(p.Index), c.Bool("deep")
+	for i := range slices.Backward(p.Segments) {
+		if p.Out(i) { // a dropped copy receives no writes (R29)
+			q.Copies = slices.Delete(q.Copies, i, i+1)
 		}
-		q.Copies = append(q.Copies, wireclient.Peer{Segment: s.ID, Node: s.Node, Disk: s.Disk, Address: s.Address})
 	}
 	var out digestJSON
 	for range maxCompareAttempts {
@@ -79,6 +78,15 @@ func digestGroup(ctx context.Context, c *cli.Context, m *metadata.Client, volume
 		return err
 	}
 	return out.verdict(volume, p.Index)
+}
+
+// newComparison returns a comparison of all copies of a group.
+func newComparison(m *metadata.Client, cluster block.ClusterID, volume block.VolumeID, p *metadata.PGConfig) *wireclient.Comparison {
+	q := &wireclient.Comparison{Clock: clock.Real(), Certs: m.Peers(), Cluster: cluster, Volume: volume, PG: p.Index}
+	for _, s := range p.Segments {
+		q.Copies = append(q.Copies, wireclient.Peer{Segment: s.ID, Node: s.Node, Disk: s.Disk, Address: s.Address})
+	}
+	return q
 }
 
 // digestProgress returns a callback that adds up the compared bytes, and prints the sum every few

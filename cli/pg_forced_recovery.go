@@ -14,7 +14,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/wireclient"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -105,11 +104,7 @@ func warnAboutUnknownNodes(ctx context.Context, c *cli.Context, m *metadata.Clie
 // queryCopies queries the state of every copy of a group, including copies that the group has
 // dropped from its quorum (L12).
 func (r *forcedRecovery) queryCopies(ctx context.Context, p *metadata.PGConfig) []wireclient.Copy {
-	q := wireclient.Comparison{Clock: clock.Real(), Certs: r.m.Peers(), Cluster: r.cluster.Cluster, Volume: r.volume.ID, PG: p.Index}
-	for _, s := range p.Segments {
-		q.Copies = append(q.Copies, wireclient.Peer{Segment: s.ID, Node: s.Node, Disk: s.Disk, Address: s.Address})
-	}
-	return q.Stands(ctx)
+	return newComparison(r.m, r.cluster.Cluster, r.volume.ID, p).Stands(ctx)
 }
 
 // plan decides how to recover a group. name, if not empty, is the copy that the operator chose,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -83,10 +84,11 @@ func awaitReplaced(ctx context.Context, c *cli.Context, m *metadata.Client, volu
 		if err != nil {
 			return p, err
 		}
-		if here, ok := findSegment(now, in.ID); !now.Joint() || !ok {
-			if !ok {
-				return now, block.Errorf(block.Stale, "volume %s, group %v: the replacement was canceled", volume, p.Index)
-			}
+		here, ok := findSegment(now, in.ID)
+		if !ok {
+			return now, block.Errorf(block.Stale, "volume %s, group %v: the replacement was canceled", volume, p.Index)
+		}
+		if !now.Joint() {
 			fmt.Fprintf(c.App.ErrWriter, "done: the new copy is on node %s\n", here.Node)
 			return now, nil
 		}
@@ -102,12 +104,7 @@ func awaitReplaced(ctx context.Context, c *cli.Context, m *metadata.Client, volu
 }
 
 func findSegment(p metadata.PGConfig, id block.SegmentID) (metadata.Segment, bool) {
-	for _, s := range p.Segments {
-		if s.ID == id {
-			return s, true
-		}
-	}
-	return metadata.Segment{}, false
+	return sliceutil.Find(p.Segments, func(s metadata.Segment) bool { return s.ID == id })
 }
 
 // waitingForOpenMessage returns the message for a change that cannot start until the volume is

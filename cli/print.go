@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -11,9 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
-// printResult prints v as JSON, or calls table.
+// printResult prints v as JSON, or calls table. If table is nil, the command has only JSON output.
 func printResult(c *cli.Context, v any, table func(w *tabwriter.Writer)) error {
 	onPrint(c, "", v)
 	if c.String("output") == "json" {
@@ -22,8 +24,15 @@ func printResult(c *cli.Context, v any, table func(w *tabwriter.Writer)) error {
 		return e.Encode(v)
 	}
 	w := tabwriter.NewWriter(c.App.Writer, 0, 0, 2, ' ', 0)
-	table(w)
+	if table != nil {
+		table(w)
+	}
 	return w.Flush()
+}
+
+// jsonList converts each element. The result is never nil, so that an empty list is printed as [].
+func jsonList[A, B any](all []A, convert func(A) B) []B {
+	return append([]B{}, sliceutil.Map(all, convert)...)
 }
 
 // notef prints a one-line summary of what a command has done. It writes to standard error, because
@@ -58,7 +67,7 @@ func printDone(c *cli.Context) error {
 	if !slices.ContainsFunc(jsonOutputs()[command], func(o jsonOutput) bool { _, done := o.value.(doneJSON); return done }) {
 		return nil
 	}
-	return printResult(c, doneJSON{command, true}, func(*tabwriter.Writer) {})
+	return printResult(c, doneJSON{command, true}, nil)
 }
 
 // humanBytes formats a byte count with a binary unit and about three significant digits.
@@ -102,12 +111,7 @@ func humanDuration(d time.Duration) string {
 	return "less than 1m"
 }
 
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func orDash(s string) string { return cmp.Or(s, "-") }
 
 func yesNo(b bool) string {
 	if b {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -10,9 +11,10 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 )
 
 // progressMeter reports the progress of a long operation on standard error. With --output json it
@@ -23,7 +25,7 @@ type progressMeter struct {
 	total   block.ByteCount
 	done    atomic.Uint64
 	start   time.Time
-	stop    chan struct{}
+	stop    context.CancelFunc
 	printer sync.WaitGroup
 }
 
@@ -31,39 +33,30 @@ const progressInterval = time.Second
 
 // startProgress starts reporting progress on an operation of total bytes.
 func startProgress(c *cli.Context, what string, total block.ByteCount) *progressMeter {
-	p := &progressMeter{label: what, total: total, start: time.Now(), stop: make(chan struct{})}
-	out, write := c.App.ErrWriter, (*progressMeter).printLine
-	switch f, isFile := out.(*os.File); {
-	case c.String("output") == "json":
-		write = (*progressMeter).printJSON
-	case !isFile || !isTerminal(f):
+	ctx, stop := context.WithCancel(context.Background())
+	p := &progressMeter{label: what, total: total, start: time.Now(), stop: stop}
+	out, write := c.App.ErrWriter, p.printLine
+	if c.String("output") == "json" {
+		write = p.printJSON
+	} else if !isTerminal(out) {
 		return p
 	}
 	p.printer.Go(func() {
-		ticks := time.NewTicker(progressInterval)
-		defer ticks.Stop()
-		for {
-			select {
-			case <-p.stop:
-				write(p, out, true)
-				return
-			case <-ticks.C:
-				write(p, out, false)
-			}
-		}
+		clock.Every(ctx, progressInterval, func() { write(out, false) })
+		write(out, true)
 	})
 	return p
 }
 
-func isTerminal(f *os.File) bool {
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
+func isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 func (p *progressMeter) add(n block.ByteCount) { p.done.Add(uint64(n)) }
 
 func (p *progressMeter) end() {
-	close(p.stop)
+	p.stop()
 	p.printer.Wait()
 }
 

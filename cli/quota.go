@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"strconv"
-	"strings"
 	"text/tabwriter"
 
 	"github.com/urfave/cli/v2"
@@ -73,14 +72,8 @@ func setQuota(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if to.Size, err = changedSizeValue(c, "size"); err != nil {
 		return err
 	}
-	if text := strings.TrimSpace(c.String("volumes")); text != "" {
-		n := 0
-		if !isNone(text) {
-			if n, err = strconv.Atoi(text); err != nil || n < 1 || n > math.MaxInt32 {
-				return usagef(c, "--volumes %q: use a number such as 20, or none", text)
-			}
-		}
-		to.Volumes = &n
+	if to.Volumes, err = changedCountValue(c, "volumes", 20, math.MaxInt32); err != nil {
+		return err
 	}
 	if to == (metadata.QuotaChange{}) {
 		return usagef(c, "nothing to change: use --size or --volumes")
@@ -99,10 +92,9 @@ func setQuota(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 }
 
 func printQuotas(c *cli.Context, all []metadata.Quota) error {
-	out := make([]quotaJSON, 0, len(all))
-	for _, q := range all {
-		out = append(out, quotaJSON{Owner: string(q.Owner), Size: uint64(q.Size), Volumes: q.Volumes, HasSize: uint64(q.HasSize), HasVolumes: q.HasVolumes})
-	}
+	out := jsonList(all, func(q metadata.Quota) quotaJSON {
+		return quotaJSON{Owner: string(q.Owner), Size: uint64(q.Size), Volumes: q.Volumes, HasSize: uint64(q.HasSize), HasVolumes: q.HasVolumes}
+	})
 	return printResult(c, out, func(w *tabwriter.Writer) {
 		printRow(w, "OWNER", "SIZE", "SIZE LIMIT", "VOLUMES", "VOLUME LIMIT")
 		for _, q := range out {

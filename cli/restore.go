@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -48,13 +47,14 @@ func restoreVolume(ctx context.Context, c *cli.Context, r *restore.Client) error
 	ctx, stop := untilHangup(ctx)
 	defer stop()
 	made, err := r.Restore(ctx, ref, c.Args().Get(1), restoreOptions(c))
+	return printRestored(c, made, err)
+}
+
+// printRestored prints the new volume, or returns err if that is not nil.
+func printRestored(c *cli.Context, r restore.Restored, err error) error {
 	if err != nil {
 		return err
 	}
-	return printRestored(c, made)
-}
-
-func printRestored(c *cli.Context, r restore.Restored) error {
 	notef(c, "created volume %s from volume %s as of %s", r.Volume.Name, r.From.Name, timeparse.Format(r.From.Time()))
 	return errors.Join(showVolume(c, r.Volume), r.From.Degraded())
 }
@@ -78,10 +78,7 @@ func cloneVolume(ctx context.Context, c *cli.Context, r *restore.Client) error {
 	ctx, stop := untilHangup(ctx)
 	defer stop()
 	made, err := r.Clone(ctx, c.Args().First(), c.Args().Get(1), restoreOptions(c))
-	if err != nil {
-		return err
-	}
-	return printRestored(c, made)
+	return printRestored(c, made, err)
 }
 
 func rollbackCommand() *cli.Command {
@@ -117,7 +114,7 @@ func rollbackVolume(ctx context.Context, c *cli.Context, m *metadata.Client) err
 		if err != nil {
 			return err
 		}
-		return errors.Join(printResult(c, rolledBackJSON{back.Former, back.From.Time(), back.Volume.Name}, func(*tabwriter.Writer) {}), back.From.Degraded())
+		return errors.Join(printResult(c, rolledBackJSON{back.Former, back.From.Time(), back.Volume.Name}, nil), back.From.Degraded())
 	})
 }
 
@@ -187,5 +184,5 @@ func restoreCluster(ctx context.Context, c *cli.Context, r *restore.Client) erro
 	for _, v := range results {
 		all = append(all, restoredJSON(v))
 	}
-	return errors.Join(err, printResult(c, all, func(*tabwriter.Writer) {}))
+	return errors.Join(err, printResult(c, all, nil))
 }

@@ -34,10 +34,7 @@ func backupAction(args []string, run backupFunc) cli.ActionFunc {
 
 // storeAction returns the action of a command that needs no cluster if --from names the backup store.
 func storeAction(args []string, run backupFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		if c.NArg() != len(args) {
-			return argumentCountError(c, args)
-		}
+	return withArgs(args, func(c *cli.Context) error {
 		var m *metadata.Client
 		if c.String("from") == "" {
 			var err error
@@ -47,7 +44,7 @@ func storeAction(args []string, run backupFunc) cli.ActionFunc {
 			defer m.Close()
 		}
 		return runBackup(c.Context, c, m, run)
-	}
+	})
 }
 
 // runBackup opens the command's store and calls run. m may be nil.
@@ -88,18 +85,13 @@ func restoreClient(c *cli.Context, m *metadata.Client, s objstore.Store) *restor
 	return r
 }
 
-// unlockerFromFlags returns an Unlocker that uses a command's --with flag.
-func unlockerFromFlags(c *cli.Context) restore.Unlocker {
-	return func(ctx context.Context, v *metadata.Volume) ([]block.DataKey, error) {
+// detachedOpener returns a gateway.Detached, with which a command opens volumes that no client is
+// using. It unlocks encrypted volumes with the command's --with flag.
+func detachedOpener(c *cli.Context, m *metadata.Client) gateway.Detached {
+	return gateway.Detached{Metadata: m, OpenStore: openStore, Keys: func(ctx context.Context, v *metadata.Volume) ([]block.DataKey, error) {
 		keys, _, err := unlock(ctx, c, v)
 		return keys, err
-	}
-}
-
-// detachedOpener returns a gateway.Detached, with which a command opens volumes that no client is
-// using.
-func detachedOpener(c *cli.Context, m *metadata.Client) gateway.Detached {
-	return gateway.Detached{Metadata: m, OpenStore: openStore, Keys: unlockerFromFlags(c)}
+	}}
 }
 
 // withAgent runs f with a backup agent. It is a usage error if the volume is not backed up.

@@ -82,7 +82,7 @@ func createSnapshot(ctx context.Context, c *cli.Context, m *metadata.Client) err
 			return err
 		}
 		notef(c, "created snapshot %s@%s as of %s", n.Volume, name, timeparse.Format(n.Time))
-		return printResult(c, toSnapshotJSON(n), func(*tabwriter.Writer) {})
+		return printResult(c, toSnapshotJSON(n), nil)
 	})
 }
 
@@ -98,11 +98,8 @@ type snapshotJSON struct {
 }
 
 func listSnapshots(c *cli.Context) error {
-	if c.NArg() > 1 {
-		return argumentCountError(c, []string{"VOLUME"})
-	}
 	var args []string // storeAction requires exactly these arguments
-	if c.NArg() == 1 {
+	if c.Args().Present() {
 		args = []string{"VOLUME"}
 	}
 	return storeAction(args, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
@@ -110,10 +107,7 @@ func listSnapshots(c *cli.Context) error {
 		if !restore.Partial(err) {
 			return err
 		}
-		all := []snapshotJSON{}
-		for _, n := range found {
-			all = append(all, toSnapshotJSON(n))
-		}
+		all := jsonList(found, toSnapshotJSON)
 		return errors.Join(err, printResult(c, all, func(w *tabwriter.Writer) {
 			printRow(w, "SNAPSHOT", "TIME")
 			for _, n := range all {
@@ -134,6 +128,6 @@ func deleteSnapshot(ctx context.Context, c *cli.Context, m *metadata.Client) err
 			return err
 		}
 		notef(c, "snapshot %s@%s was deleted", n.Volume, name)
-		return printResult(c, toSnapshotJSON(n), func(*tabwriter.Writer) {})
+		return printResult(c, toSnapshotJSON(n), nil)
 	})
 }

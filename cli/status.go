@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -120,7 +121,7 @@ type problemJSON struct {
 	RebuildObstacle  string `json:"rebuild_obstacle,omitempty"`
 }
 
-func toProblemJSON(p *metadata.Problem) problemJSON {
+func toProblemJSON(p metadata.Problem) problemJSON {
 	return problemJSON{
 		Subject: p.Subject, What: p.What, Do: p.Do, Severe: p.Severe, Planned: p.Planned, Aside: p.Aside, Commands: p.Commands(), Code: string(p.Code),
 		RebuildInSeconds: int64(p.Rebuild.In.Seconds()), RebuildObstacle: string(p.Rebuild.Obstacle),
@@ -129,19 +130,16 @@ func toProblemJSON(p *metadata.Problem) problemJSON {
 
 func toStatusJSON(st metadata.Status) statusJSON {
 	out := statusJSON{
-		Cluster: st.Cluster.String(), Level: st.Level, Healthy: len(st.Problems) == 0, Members: []memberHealthJSON{}, Nodes: []nodeJSON{},
-		Volumes:   []volumeJSON{},
-		Unhealthy: []unhealthyJSON{}, Changes: []changeJSON{}, Reduced: []reducedJSON{}, Damage: []damageJSON{}, Problems: []problemJSON{},
-		Warnings: []problemJSON{}, Gateways: []gatewayJSON{},
+		Cluster: st.Cluster.String(), Level: st.Level, Healthy: len(st.Problems) == 0,
+		Members: jsonList(st.Members, toMemberHealthJSON), Nodes: jsonList(st.Nodes, toNodeJSON),
+		Problems: jsonList(st.Problems, toProblemJSON), Warnings: jsonList(st.Warnings, toProblemJSON),
+		Volumes: []volumeJSON{}, Unhealthy: []unhealthyJSON{}, Changes: []changeJSON{}, Reduced: []reducedJSON{},
+		Damage: []damageJSON{}, Gateways: []gatewayJSON{},
 	}
 	for _, m := range st.Members {
-		out.Members = append(out.Members, toMemberHealthJSON(m))
 		if m.Leader {
 			out.Leader = string(m.ID)
 		}
-	}
-	for _, n := range st.Nodes {
-		out.Nodes = append(out.Nodes, toNodeJSON(n))
 	}
 	for _, v := range st.Volumes {
 		out.Volumes = append(out.Volumes, toVolumeJSON(v.Volume))
@@ -150,8 +148,6 @@ func toStatusJSON(st metadata.Status) statusJSON {
 				Volume: v.Volume.Name, PG: uint32(s.PG), Segment: s.Segment.String(), Node: string(s.Node), State: s.State.String(), Lag: uint64(s.Lag),
 			})
 		}
-	}
-	for _, v := range st.Volumes {
 		for _, ch := range v.Changes {
 			out.Changes = append(out.Changes, toChangeJSON(v.Volume.Name, ch))
 		}
@@ -165,12 +161,6 @@ func toStatusJSON(st metadata.Status) statusJSON {
 	}
 	if r, known := metadata.ReserveOf(st.Volumes); known {
 		out.Reserve = &reserveJSON{Disks: r.Disks, Zone: r.Zone}
-	}
-	for i := range st.Problems {
-		out.Problems = append(out.Problems, toProblemJSON(&st.Problems[i]))
-	}
-	for i := range st.Warnings {
-		out.Warnings = append(out.Warnings, toProblemJSON(&st.Warnings[i]))
 	}
 	for _, g := range st.Gateways {
 		out.Gateways = append(out.Gateways, gatewayJSON{ID: string(g.ID), Address: g.Address, Up: !g.Down, Silent: g.Silent.Seconds()})
@@ -229,32 +219,21 @@ func showStatus(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err != nil {
 		return err
 	}
-	var deleted []metadata.VolumeStatus
-	st.Volumes, deleted = splitTrash(st.Volumes)
+	inTrash := func(v metadata.VolumeStatus) bool { return v.Volume.Trash > 0 }
+	deleted := sliceutil.Count(st.Volumes, inTrash)
+	st.Volumes = slices.DeleteFunc(st.Volumes, inTrash)
 	j := toStatusJSON(st)
 	return printResult(c, j, func(w *tabwriter.Writer) {
 		statusTable(w, st, j)
-		if len(deleted) > 0 {
+		if deleted > 0 {
 			printRow(w)
-			printRow(w, "The trash holds "+block.Counted(len(deleted), "volume")+". For details, run: sextant volume list --deleted")
+			printRow(w, "The trash holds "+block.Counted(deleted, "volume")+". For details, run: sextant volume list --deleted")
 		}
 		if line := imbalanceHint(st); line != "" && canBalance(ctx, m) {
 			printRow(w)
 			printRow(w, line)
 		}
 	})
-}
-
-// splitTrash separates the volumes in the trash from the others.
-func splitTrash(all []metadata.VolumeStatus) (up, deleted []metadata.VolumeStatus) {
-	for _, v := range all {
-		if v.Volume.Trash > 0 {
-			deleted = append(deleted, v)
-		} else {
-			up = append(up, v)
-		}
-	}
-	return up, deleted
 }
 
 func memberTable(w *tabwriter.Writer, members []memberHealthJSON) {

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/suggest"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -36,10 +37,7 @@ func suggestCommand(path string, commands []*cli.Command, word string) string {
 
 // suggestFlag returns the flag most similar to an unknown name, with its dashes, or "".
 func suggestFlag(flags []cli.Flag, name string) string {
-	var names []string
-	for _, f := range flags {
-		names = append(names, f.Names()[0])
-	}
+	names := sliceutil.Map(flags, func(f cli.Flag) string { return f.Names()[0] })
 	if n := suggest.Closest(name, names); n != "" {
 		return "--" + n
 	}
@@ -61,10 +59,8 @@ func flagVariables(commands []*cli.Command) (names []string) {
 // known one. It ignores other variables, which may belong to another program.
 func misspelledVariables(commands []*cli.Command, environ []string) (found []string) {
 	known := flagVariables(commands)
-	short := make([]string, len(known)) // the shared prefix would make all names look similar
-	for i, k := range known {
-		short[i] = strings.TrimPrefix(k, variablePrefix)
-	}
+	// Compare without the shared prefix, which would make all names look similar.
+	short := sliceutil.Map(known, func(k string) string { return strings.TrimPrefix(k, variablePrefix) })
 	for _, e := range environ {
 		name, _, _ := strings.Cut(e, "=")
 		rest, ours := strings.CutPrefix(strings.ToUpper(name), variablePrefix)
@@ -99,8 +95,7 @@ func sameName(word, name, address string) bool {
 // withNameSuggestion adds a suggestion to an error about an unknown name. A wrong suggestion is
 // worse than none, so it offers only names that sameName matches. It never offers a2 for a1.
 func withNameSuggestion(ctx context.Context, c *cli.Context, m *metadata.Client, err error) error {
-	var usage usageError
-	if c.NArg() == 0 || errors.As(err, &usage) || !errors.Is(err, block.NotFound) && !errors.Is(err, block.Invalid) {
+	if c.NArg() == 0 || errors.As(err, new(usageError)) || !errors.Is(err, block.NotFound) && !errors.Is(err, block.Invalid) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -283,10 +284,7 @@ func listVolumes(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 	if c.Bool("deleted") {
 		return listDeleted(c, vols)
 	}
-	out := make([]volumeJSON, 0, len(vols))
-	for _, v := range vols {
-		out = append(out, toVolumeJSON(v))
-	}
+	out := jsonList(vols, toVolumeJSON)
 	return printResult(c, out, func(w *tabwriter.Writer) {
 		printRow(w, "NAME", "SIZE", "COPIES", "STATE", "EPOCH", "GROUPS", "USED", "GATEWAY")
 		for i, v := range out {
@@ -415,13 +413,11 @@ func setVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 
 // volumeChangeFromFlags builds a volume change from the flags.
 func volumeChangeFromFlags(c *cli.Context) (to metadata.VolumeChange, err error) {
-	saved := false
 	switch strings.ToLower(strings.TrimSpace(c.String("backup"))) {
 	case "on", "yes", "true", "1":
-		saved = true
-		to.Backup = &saved
+		to.Backup = new(true)
 	case "off", "no", "false", "0", "none":
-		to.Backup = &saved
+		to.Backup = new(false)
 	case "":
 	default:
 		return to, usagef(c, "--backup must be on or off, not %q", c.String("backup"))
@@ -433,19 +429,10 @@ func volumeChangeFromFlags(c *cli.Context) (to metadata.VolumeChange, err error)
 		return to, err
 	}
 	if c.String("owner") != "" {
-		owner := ownerValue(c)
-		to.Owner = &owner
+		to.Owner = new(ownerValue(c))
 	}
-	if text := strings.TrimSpace(c.String("iops")); text != "" {
-		n := 0
-		if !isNone(text) {
-			if n, err = strconv.Atoi(text); err != nil || n < 1 {
-				return to, usagef(c, "--iops %q: use a number such as 5000, or none", text)
-			}
-		}
-		to.IOPS = &n
-	}
-	return to, nil
+	to.IOPS, err = changedCountValue(c, "iops", 5000, math.MaxInt)
+	return to, err
 }
 
 // changedSizeValue parses a flag that is a size or "none". It returns nil if the flag is not set.
@@ -455,4 +442,18 @@ func changedSizeValue(c *cli.Context, name string) (*block.ByteCount, error) {
 	}
 	n, err := optionalSizeValue(c, name)
 	return &n, err
+}
+
+// changedCountValue parses a flag that is a number from 1 to limit, or "none" for 0. It returns nil
+// if the flag is not set.
+func changedCountValue(c *cli.Context, name string, example, limit int) (*int, error) {
+	text := strings.TrimSpace(c.String(name))
+	if text == "" {
+		return nil, nil //nolint:nilnil // nil means unchanged
+	}
+	n, err := strconv.Atoi(text)
+	if !isNone(text) && (err != nil || n < 1 || n > limit) {
+		return nil, usagef(c, "--%s %q: use a number such as %d, or none", name, text, example)
+	}
+	return &n, nil
 }

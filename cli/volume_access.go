@@ -15,6 +15,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/gateway"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/suggest"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -156,11 +157,7 @@ func toAccessListJSON(a *metadata.Access) []accessEntryJSON {
 	if !a.Listed() {
 		return nil
 	}
-	all := []accessEntryJSON{}
-	for _, x := range a.Clients {
-		all = append(all, accessEntryJSON(x))
-	}
-	return all
+	return jsonList(a.Clients, func(x metadata.Allowed) accessEntryJSON { return accessEntryJSON(x) })
 }
 
 // formatAccessList formats an access list for display.
@@ -248,11 +245,7 @@ func withLikelyRole(entry string) string {
 	if !found || slices.Contains(certs.Roles, certs.Role(role)) {
 		return ""
 	}
-	var roles []string
-	for _, r := range certs.Roles {
-		roles = append(roles, string(r))
-	}
-	if likely := suggest.Closest(role, roles); likely != "" {
+	if likely := suggest.Closest(role, sliceutil.Strings(certs.Roles)); likely != "" {
 		return likely + "/" + id
 	}
 	return ""

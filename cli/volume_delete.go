@@ -180,10 +180,7 @@ func undeleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) err
 
 // listDeleted prints the volumes in the trash.
 func listDeleted(c *cli.Context, volumes []metadata.Volume) error {
-	out := make([]volumeJSON, 0, len(volumes))
-	for _, v := range volumes {
-		out = append(out, toVolumeJSON(v))
-	}
+	out := jsonList(volumes, toVolumeJSON)
 	return printResult(c, out, func(w *tabwriter.Writer) {
 		printRow(w, "NAME", "SIZE", "USED", "PURGED IN", "ID")
 		for i := range out {

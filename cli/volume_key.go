@@ -13,8 +13,8 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/volume/holder"
 )
 
@@ -263,20 +263,16 @@ func warnIfLockedOut(ctx context.Context, c *cli.Context, m *metadata.Client, v 
 	defer cancel()
 	for {
 		st, err := m.Status(ctx)
-		i := slices.IndexFunc(st.Volumes, func(x metadata.VolumeStatus) bool { return x.Volume.ID == v.ID })
-		if err != nil || i < 0 || !st.Volumes[i].Volume.Leased {
+		now, found := sliceutil.Find(st.Volumes, func(x metadata.VolumeStatus) bool { return x.Volume.ID == v.ID })
+		if err != nil || !found || !now.Volume.Leased {
 			return
 		}
-		now := st.Volumes[i]
 		if now.Counters[metadata.CounterKeysRefused] >= uint64(v.Keys.Revision) {
 			notef(c, "gateway %s has volume %s open, but could not reopen it: give it the key of one of these holders with --volume-keys",
 				now.Volume.Gateway, v.Name)
 			return
 		}
-		if now.Counters[metadata.CounterKeys] >= uint64(v.Keys.Revision) {
-			return
-		}
-		if !clock.Sleep(ctx, clock.Real(), 100*time.Millisecond) {
+		if now.Counters[metadata.CounterKeys] >= uint64(v.Keys.Revision) || !clock.Sleep(ctx, clock.Real(), 100*time.Millisecond) {
 			return
 		}
 	}
@@ -352,8 +348,8 @@ const predecessorsTimeout = 30 * time.Second
 
 // hasBackup reports whether the cluster is known to have a backup store.
 func hasBackup(ctx context.Context, m *metadata.Client) bool {
-	settings, err := m.Settings(ctx)
-	return err == nil && findSetting(settings, setting.Backup.Name).Text != ""
+	address, err := backupAddress(ctx, m)
+	return err == nil && address != ""
 }
 
 // forPredecessors calls run, which acts on the backups of the volumes that v replaced in a rollback
