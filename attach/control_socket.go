@@ -43,7 +43,7 @@ func Claim(volume string) (*net.UnixListener, error) {
 		return nil, block.Errorf(block.Held, "another process on this machine already keeps volume %s attached; 'sextant attach' shows its state", volume)
 	}
 	if err != nil {
-		return nil, block.Wrap(block.Unavailable, err, "opening the helper's control socket")
+		return nil, block.Wrap(block.Unavailable, err, "opening the attach helper's control socket")
 	}
 	return l, nil
 }
@@ -139,7 +139,7 @@ func peerCredentials(conn *net.UnixConn) (cred *unix.Ucred, err error) {
 func callHelper(volume string, r request) (a reply, err error) {
 	conn, err := net.DialTimeout("unix", controlName(volume), controlTimeout)
 	if err != nil {
-		return a, block.Wrap(block.NotFound, err, "no helper keeps volume %s attached", volume)
+		return a, block.Wrap(block.NotFound, err, "no attach helper process is running for volume %s", volume)
 	}
 	defer conn.Close()
 	timeout := controlTimeout
@@ -147,13 +147,13 @@ func callHelper(volume string, r request) (a reply, err error) {
 		timeout = changeTimeout
 	}
 	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
-		return a, block.Wrap(block.Unavailable, err, "contacting the helper of volume %s", volume)
+		return a, block.Wrap(block.Unavailable, err, "contacting the attach helper of volume %s", volume)
 	}
 	if err := json.NewEncoder(conn).Encode(r); err != nil {
-		return a, block.Wrap(block.Unavailable, err, "contacting the helper of volume %s", volume)
+		return a, block.Wrap(block.Unavailable, err, "contacting the attach helper of volume %s", volume)
 	}
 	if err := json.NewDecoder(conn).Decode(&a); err != nil {
-		return a, block.Wrap(block.Unavailable, err, "contacting the helper of volume %s", volume)
+		return a, block.Wrap(block.Unavailable, err, "contacting the attach helper of volume %s", volume)
 	}
 	return a, nil
 }
@@ -187,7 +187,7 @@ func Stop(volume string) error {
 			return nil
 		}
 	}
-	return block.Errorf(block.Unavailable, "the helper of volume %s did not exit", volume)
+	return block.Errorf(block.Unavailable, "the attach helper of volume %s did not exit", volume)
 }
 
 // helperPID returns the process id of a volume's helper, or 0 if there is none.
@@ -212,7 +212,7 @@ func killHelper(volume string) error {
 		err = unix.Kill(pid, unix.SIGKILL)
 	}
 	if err != nil && !errors.Is(err, unix.ESRCH) {
-		return block.Wrap(block.Unavailable, err, "killing the helper of volume %s", volume)
+		return block.Wrap(block.Unavailable, err, "killing the attach helper of volume %s", volume)
 	}
 	return nil
 }

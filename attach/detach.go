@@ -99,7 +99,7 @@ func (d Device) openers() (all []string, err error) {
 	}
 	helper, err := helperPID(d.Volume)
 	if err != nil {
-		return nil, block.Wrap(block.Unavailable, err, "contacting the helper of volume %s", d.Volume)
+		return nil, block.Wrap(block.Unavailable, err, "contacting the attach helper of volume %s", d.Volume)
 	}
 	processes, err := os.ReadDir("/proc")
 	if err != nil {

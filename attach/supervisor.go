@@ -188,7 +188,7 @@ func (k *Supervisor) Keep(ctx context.Context) error {
 		}
 		if e.kind == evInstallFailed && errors.Is(e.err, block.NotFound) {
 			k.next.shutdown()
-			return block.Wrap(block.NotFound, e.err, "%s is no longer volume %s", k.device.Path(), k.device.Volume)
+			return block.Wrap(block.NotFound, e.err, "device %s is no longer connected to volume %s", k.device.Path(), k.device.Volume)
 		}
 		k.apply(ctx, e)
 		if k.Status().Outdated {
@@ -330,7 +330,7 @@ func (k *Supervisor) connectFailed(err error) {
 		return
 	}
 	if err := k.cfg.Driver.Expire(k.device.Index, k.device.backend(), 0); err != nil {
-		k.cfg.Logger.Warn("cannot fail the requests in flight; they are still waiting", "device", k.device.Path(), "err", err)
+		k.cfg.Logger.Warn("cannot make the device's pending requests fail with an error; they are still waiting", "device", k.device.Path(), "err", err)
 	}
 	k.expired = true
 }

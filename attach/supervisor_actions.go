@@ -157,7 +157,7 @@ func (k *Supervisor) tune(ctx context.Context) {
 	k.tuned = true
 	k.spawn(ctx, func() event {
 		if err := k.device.tune(); err != nil {
-			k.cfg.Logger.Warn("cannot tune the device; it keeps the driver's defaults", "device", k.device.Path(), "err", err)
+			k.cfg.Logger.Warn("cannot set the device's queue parameters; it keeps the driver's defaults", "device", k.device.Path(), "err", err)
 		}
 		return event{kind: evTick}
 	})

@@ -35,7 +35,7 @@ func attachCommand() *cli.Command {
 			boolFlag("read-only", "attach the volume read-only"),
 			stringFlag("mkfs", "", "create this file system if the volume is empty: ext4 or xfs"),
 			stringFlag("mount", "", "mount the volume on this directory"),
-			boolFlag("foreground", "run the helper in the foreground, as a service manager expects"),
+			boolFlag("foreground", "run the process that reconnects the device in the foreground, as a service manager expects"),
 			boolFlag("check", "do not attach; wait until the volume is attached, for a minute or for --patience if that is set"),
 			stringFlag("log-level", "info", "minimum level to log: debug, info, warn or error"),
 			boolFlag("log-json", "write logs as JSON, one object per line"),

@@ -40,7 +40,7 @@ func startHelper(c *cli.Context, cfg attach.Config) error {
 	}
 	read, write, err := os.Pipe()
 	if err != nil {
-		return block.Wrap(block.Unavailable, err, "cannot create a pipe to the helper")
+		return block.Wrap(block.Unavailable, err, "cannot create a pipe to the attach helper")
 	}
 	defer read.Close()
 	gateways := strings.Join(sliceutil.Strings(cfg.Gateways), ",")
@@ -74,7 +74,7 @@ func startHelper(c *cli.Context, cfg attach.Config) error {
 		_ = helper.Wait() // the helper's report is more useful than its exit status
 		return block.Errorf(block.Unavailable, "%s", strings.TrimPrefix(text, "sextant: "))
 	}
-	return block.Wrap(block.Unavailable, errors.Join(err, helper.Wait()), "the helper exited without reporting a result (see %s)",
+	return block.Wrap(block.Unavailable, errors.Join(err, helper.Wait()), "the attach helper exited without reporting a result (see %s)",
 		helperLogName(c.Args().First()))
 }
 

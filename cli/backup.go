@@ -95,7 +95,7 @@ func deleteBackupCommand() *cli.Command {
 			This cannot be undone. A backup that another volume or another backup still needs is never deleted.
 
 			With --cluster and --force instead of VOLUME, the command deletes all backups of another cluster,
-			such as those that a recovery drill has left.`,
+			such as those left over from a disaster recovery test.`,
 			"sextant backup delete old-db"),
 		Flags: adminFlags(
 			storeFlag(),

@@ -67,7 +67,7 @@ func flushBackup(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 
 func claimCommand() *cli.Command {
 	return &cli.Command{
-		Name: "claim", Usage: "reclaim the backup store from a copy of this cluster",
+		Name: "claim", Usage: "take the backup store back after a copy of this cluster has written to it",
 		Description: describe(`
 			If a copy of this cluster has written to the backup store, backups stop until you run this command.
 			Stop the copy first, or give it another backup address.
@@ -97,7 +97,7 @@ func claimStore(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	j := claimJSON{Store: after.Address, Retention: before.Keep != after.Keep}
 	notef(c, "this cluster now owns its backup in %s. Gateways check every volume's backup; 'sextant status' shows what is left to do", j.Store)
 	if j.Retention {
-		notef(c, "the store had a longer retention, which now applies; 'sextant cluster show' lists it")
+		notef(c, "the backup store recorded a longer retention than this cluster's, which now applies; 'sextant cluster show' lists it")
 	}
 	return printResult(c, j, nil)
 }

@@ -36,8 +36,8 @@ func metadataCommand() *cli.Command {
 			stringFlag("join", "", "HOST:PORT[,...] of members to join if the data directory is empty"),
 			boolFlag("alone", "forced recovery: continue as the only member, because the others' data is permanently lost"),
 			stringFlag("accept-older", "",
-				"forced recovery: continue alone from a data directory that is empty or ends before POSITION, because all newer ones are lost. "+
-					"This member's log names the POSITION. Missing metadata is recovered from the segment daemons"),
+				"forced recovery: continue alone although the data directory is empty or its Raft log ends before POSITION, because all newer ones are lost. "+
+					"The member's log messages name the POSITION. Missing metadata is recovered from the segment daemons"),
 			stringFlag("lost", "", "NODE[,...] whose disks are permanently lost, so that --accept-older does not wait for them"),
 			stringFlag("http", "", "HOST:PORT that serves /metrics, /healthz and /readyz"),
 		}, certsFlags()...)...),

@@ -27,7 +27,7 @@ var (
 var (
 	nodeUp        = metrics.NewGauge("node_up", "1 if a segment daemon is up or in maintenance. Leader only.", "node", "zone")
 	memberUp      = metrics.NewGauge("metadata_member_up", "1 if a member of the metadata service is up. Leader only.", "member")
-	gatewayUp     = metrics.NewGauge("gateway_up", "1 if a listed gateway reports to the metadata service. Leader only.", "gateway")
+	gatewayUp     = metrics.NewGauge("gateway_up", "1 if a known gateway is sending its periodic reports to the metadata service. Leader only.", "gateway")
 	problemCount  = metrics.NewGauge("problems", "Problems that 'sextant status' reports, except those caused by maintenance. Leader only.", "severe")
 	volumeReserve = metrics.NewGauge("volume_reserve",
 		"How many more failures a volume's worst group tolerates; negative while its writes are blocked. Leader only.", "volume")
@@ -44,7 +44,7 @@ var (
 	backupProblems = metrics.NewGauge("backup_problems", "Problems that 'sextant status' reports about the backup. Leader only.")
 	backupVolumes  = metrics.NewGauge("backup_volumes",
 		"Volumes by the state of their backup: complete, running, pending, unchecked, damaged, stopped. Leader only.", "state")
-	backupRestorable = metrics.NewGauge("backup_restorable_timestamp_seconds", "Time of a volume's newest restore point, or 0. Leader only.", "volume")
+	backupRestorable = metrics.NewGauge("backup_restorable_timestamp_seconds", "Time of a volume's newest backup restore point, or 0. Leader only.", "volume")
 	backupChecked    = metrics.NewGauge("backup_checked_timestamp_seconds", "When a volume's backup was last checked, or 0. Leader only.", "volume")
 	backupVerified   = metrics.NewGauge("backup_verified_timestamp_seconds", "When all data of a volume's backup was last read, or 0. Leader only.", "volume")
 )

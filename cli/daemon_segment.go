@@ -55,7 +55,7 @@ func segmentCommand() *cli.Command {
 			stringFlag("log-file-size", "", "size of log files, for tests (default 256MiB, less with a capacity below 128GiB)"),
 			boolFlag("rebuild-index", "rebuild the index from the log, save it as a checkpoint, print a summary and exit. "+
 				"Use it on one stopped daemon at a time. It is not a repair tool: the daemon rebuilds its index when needed"),
-			boolFlag("even-if-copies-are-emptied", "with --rebuild-index: continue even if that empties copies that were rebuilt from their peers"),
+			boolFlag("even-if-copies-are-emptied", "with --rebuild-index: continue even if copies once rebuilt from peers are emptied, to be copied again"),
 			stringFlag("http", "", "HOST:PORT that serves /metrics, /healthz and /readyz"),
 		}, certsFlags()...)...),
 		Action: withConfig(runSegment),

@@ -29,7 +29,7 @@ func inspectCommand() *cli.Command {
 			},
 			{
 				Name: "index", ArgsUsage: "DIR", Usage: "print the segments in a log",
-				Description: describe(`Shows each segment's SCL, floor, promised epoch and live bytes.`+logDir,
+				Description: describe(`Shows each segment's SCL (highest LSN with no gap below), floor (oldest readable LSN), fencing epoch and live bytes.`+logDir,
 					"sextant inspect index /var/lib/sextant/a1/log"),
 				Flags: []cli.Flag{outputFlag()}, Action: withArgs(dir, inspectIndex),
 			},

@@ -67,7 +67,7 @@ func catchUpLine(p metadata.Pulls) string {
 	if p.Segments == 0 {
 		return "none; all segments are up to date"
 	}
-	line := fmt.Sprintf("%s fetching from peers: %s of log records and %s of hydration data so far, at %s/s",
+	line := fmt.Sprintf("%s fetching from peers: %s of log records and %s of copied blocks so far, at %s/s",
 		block.Counted(p.Segments, "segment"), humanBytes(p.Records), humanBytes(p.Leaves), humanBytes(p.Rate))
 	if p.Left > 0 {
 		line += fmt.Sprintf("; about %s and %v to go", humanBytes(p.Left), p.Ends.Round(time.Second))

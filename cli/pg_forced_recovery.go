@@ -46,7 +46,7 @@ func trustCommand() *cli.Command {
 			boolFlag("all", "instead of INDEX: recover every group that cannot open, each from its best copy"),
 			&cli.BoolFlag{Name: "all-volumes", Usage: "instead of VOLUME: like --all, for every volume, including detached ones and those in the trash"},
 			stringFlag("lost", "", "NODE[,...] whose copies are permanently lost"),
-			boolFlag("force", "recover an encrypted volume even if the copy may need data keys that were dropped"),
+			boolFlag("force", "recover an encrypted volume even if the copy may need encryption keys that were deleted"),
 		),
 		Action: runTrust,
 	}
@@ -229,7 +229,7 @@ func (s *trustSummary) warn(w io.Writer, volume string) {
 		return strings.Join(slices.Compact(slices.Sorted(slices.Values(nodes))), ", ")
 	}
 	if len(s.joined) > 0 {
-		fmt.Fprintf(w, "copies on %s did not vote before, but do now: keep these nodes running\n", list(s.joined))
+		fmt.Fprintf(w, "copies on %s did not count toward quorums before, but do now: keep these nodes running\n", list(s.joined))
 	}
 	if len(s.rebuilt) > 0 {
 		fmt.Fprintf(w, "warning: copies on %s held a mix of old and new blocks; they were discarded, and will be rebuilt from the others\n", list(s.rebuilt))

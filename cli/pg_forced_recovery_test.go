@@ -87,7 +87,7 @@ func TestL12OperatorIsWarned(t *testing.T) {
 	var out strings.Builder
 	sum.add(p, plan)
 	sum.warn(&out, "v")
-	for _, want := range []string{"copies on c2 did not vote before", "warning: copies on c1 held a mix", "warning: the newest acknowledged writes may be " +
+	for _, want := range []string{"copies on c2 did not count toward quorums before", "warning: copies on c1 held a mix", "warning: the newest acknowledged writes may be " +
 		"lost in 1 group of volume v"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in:\n%s", want, out.String())

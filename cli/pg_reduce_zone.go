@@ -51,7 +51,7 @@ func zoneCommands() []*cli.Command {
 	cancel := func() cli.Flag { return boolFlag("cancel", "cancel a change that is in progress") }
 	return []*cli.Command{
 		{
-			Name: "reduce", Usage: "drop a zone from groups during a long outage", ArgsUsage: "VOLUME INDEX|--all",
+			Name: "reduce", Usage: "stop counting a zone's copies in quorums during a long outage", ArgsUsage: "VOLUME INDEX|--all",
 			Description: describe(`
 				The group stops counting the zone's copies and uses a write quorum of three of the other four, so it
 				tolerates one more failure. No copy is discarded.
@@ -70,7 +70,7 @@ func zoneCommands() []*cli.Command {
 			},
 		},
 		{
-			Name: "restore", Usage: "return a dropped zone to its groups", ArgsUsage: "VOLUME INDEX|--all",
+			Name: "restore", Usage: "count a dropped zone's copies in quorums again", ArgsUsage: "VOLUME INDEX|--all",
 			Description: describe(`
 				Undoes 'sextant pg reduce'. The zone's copies catch up, and then count toward quorums again.`,
 				"sextant pg restore db --all --wait"),

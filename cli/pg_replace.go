@@ -110,7 +110,7 @@ func findSegment(p metadata.PGConfig, id block.SegmentID) (metadata.Segment, boo
 // waitingForOpenMessage returns the message for a change that cannot start until the volume is
 // opened.
 func waitingForOpenMessage(volume string) string {
-	return "waiting for a client or a repair worker to open volume " + volume + "; 'sextant status' shows when that will happen"
+	return "waiting for a client, or for automatic repair, to open volume " + volume + "; 'sextant status' shows when that will happen"
 }
 
 // replacementProgress returns a line that describes the new segment's progress.

@@ -184,7 +184,7 @@ func dataKeyUse(v *metadata.Volume, n block.KeyNumber) string {
 	case !v.Keys.Rewrite:
 		return "old data"
 	case v.Rewritten >= size:
-		return "probably none: a final pass is checking all data"
+		return "probably unused: a final pass is checking all data"
 	default:
 		return fmt.Sprintf("old data, being re-encrypted: %s of %s done", humanBytes(v.Rewritten), humanBytes(size))
 	}
@@ -387,7 +387,7 @@ func addHolderToBackup(ctx context.Context, c *cli.Context, m *metadata.Client, 
 	return runBackup(ctx, c, m, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
 		v, err := r.AddHolderToBackup(ctx, id, h, c.Bool("cluster-lost"))
 		if err != nil {
-			return fmt.Errorf("adding a holder to the backup of volume %v: %w", id, err)
+			return fmt.Errorf("adding a key holder to the backup of volume %v: %w", id, err)
 		}
 		notef(c, "the backup of the deleted volume %s can be opened by %s", v.Name, holder.FormatHolders(v.Keys))
 		return printHolders(c, &v)

@@ -329,7 +329,7 @@ func (s fixedClock) Now() time.Time { return s.now }
 // noCluster is a Cluster whose calls all fail.
 type noCluster struct{}
 
-var errNoCluster = block.Errorf(block.Unavailable, "this console has no cluster")
+var errNoCluster = block.Errorf(block.Unavailable, "this console is not connected to a cluster")
 
 func (noCluster) Status(context.Context) (metadata.Status, error) {
 	return metadata.Status{}, errNoCluster

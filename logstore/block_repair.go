@@ -54,7 +54,7 @@ func (r *Repair) Span() chain.Span { return r.span }
 func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
 	g, b, f := r.seg, r.block, r.v.Found
 	if len(payload) != block.Size {
-		return block.Errorf(block.Invalid, "block %d cannot be repaired with %d bytes", b, len(payload))
+		return block.Errorf(block.Invalid, "cannot repair block %d: the replacement has %d bytes, which is not one block", b, len(payload))
 	}
 	if g.newestVersion(b) != f {
 		return block.Errorf(block.NotFound, "block %d of segment %v has changed since its repair began", b, g.id)
@@ -95,7 +95,7 @@ func (g *Segment) RepairAt(at block.LSN, b block.Index, payload []byte, meta blo
 		return err
 	}
 	if r.v.Found != v.Found || !m.Accepts(r.v.lsn) {
-		return block.Errorf(block.NotFound, "segment %v has block %d as of %v, not as of %v", g.id, b, r.v.lsn, at)
+		return block.Errorf(block.NotFound, "segment %v has the version of block %d from LSN %v, not from LSN %v", g.id, b, r.v.lsn, at)
 	}
 	return r.Finish(payload, meta)
 }
@@ -231,14 +231,14 @@ func (g *Segment) readVersionLSN(v version) (version, error) {
 // Error kinds: NotFound, Unavailable.
 func (g *Segment) confirmVersion(m chain.Match, b block.Index, v version) error {
 	if !v.At.HasData() {
-		return block.Errorf(block.NotFound, "block %d of segment %v holds no data at %v", b, g.id, m.At)
+		return block.Errorf(block.NotFound, "block %d of segment %v holds no data at LSN %v", b, g.id, m.At)
 	}
 	if m.Accepts(v.lsn) {
 		return nil
 	}
 	v, err := g.readVersionLSN(v)
 	if err == nil && !m.Accepts(v.lsn) {
-		err = block.Errorf(block.NotFound, "segment %v has block %d as of %v, not as of %v", g.id, b, v.lsn, m.At)
+		err = block.Errorf(block.NotFound, "segment %v has the version of block %d from LSN %v, not from LSN %v", g.id, b, v.lsn, m.At)
 	}
 	return err
 }
@@ -251,7 +251,7 @@ func (g *Segment) matchLocked(b block.Index, s chain.Span) (chain.Match, error) 
 	}
 	m, ok := g.mu.index.Chain.Match(s)
 	if !ok {
-		return m, block.Errorf(block.NotFound, "segment %v does not have %v on its chain", g.id, s.At)
+		return m, block.Errorf(block.NotFound, "segment %v does not have record %v in its history", g.id, s.At)
 	}
 	return m, nil
 }

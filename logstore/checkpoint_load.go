@@ -220,7 +220,7 @@ func (o opener) readFile(name string, most block.ByteCount) ([]byte, error) {
 		return nil, diskError(err, "examining", name)
 	}
 	if size > most {
-		return nil, block.Errorf(block.Corrupt, "%s of %v is longer than %v", name, size, most)
+		return nil, block.Errorf(block.Corrupt, "checkpoint file %s has %v, more than the limit of %v", name, size, most)
 	}
 	p := make([]byte, size)
 	if _, err := f.ReadAt(p, 0); err != nil && !errors.Is(err, io.EOF) {
@@ -384,7 +384,7 @@ func (l *leafLoader) part(p ckpt.Part, want []wantedLeaf) error {
 		first := int(want[0].Saved.At) / ckpt.LeavesPerChunk * ckpt.LeavesPerChunk
 		n := min(ckpt.LeavesPerChunk, p.Leaves-first)
 		if n <= 0 {
-			return block.Errorf(block.Corrupt, "checkpoint needs index leaf %d, but there are only %d in %s", want[0].Saved.At, p.Leaves, name)
+			return block.Errorf(block.Corrupt, "checkpoint needs index leaf %d, but there are only %d leaves in %s", want[0].Saved.At, p.Leaves, name)
 		}
 		b := buf.Bytes()[:ckpt.LeavesSize(n)]
 		if _, err := f.ReadAt(b, vfs.Offset(first)*ckpt.LeafSize); err != nil {

@@ -74,7 +74,7 @@ func (c *coldLog) flush() error {
 			return err
 		}
 		if b.pages() > h.room() {
-			invariant.Violated("cold batch of %d pages does not fit into a new file of %d", b.pages(), h.room())
+			invariant.Violated("a garbage collection batch of %d pages does not fit into a new log file of %d pages", b.pages(), h.room())
 		}
 	}
 	if _, err := c.store.writeBatch(b, h, c.next); err != nil {
@@ -173,7 +173,7 @@ func (c *coldLog) add(it item) error {
 		return err
 	}
 	if !c.batch.add(it, c.head.room(), limit) {
-		invariant.Violated("a record of %d blocks does not fit into a new cold file", it.d.Count)
+		invariant.Violated("a record of %d blocks does not fit into a new log file for garbage collection", it.d.Count)
 	}
 	return nil
 }

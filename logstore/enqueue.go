@@ -51,7 +51,7 @@ func (r *Record) Check() error {
 		return block.Errorf(block.Invalid, "record %v names %v as its predecessor, which is not a lower LSN", r.LSN, r.Prev)
 	case r.Type == format.TypeEpochOpen:
 		if r.Block != 0 || r.Count != 0 || len(r.Payload) != 0 || len(r.Sums) != 0 || len(r.Seals) != 0 {
-			return block.Errorf(block.Invalid, "record %v: an epoch-open must not have a range or payload", r.LSN)
+			return block.Errorf(block.Invalid, "record %v: a record that starts an epoch must not have a block range or payload", r.LSN)
 		}
 		return nil
 	case r.Count == 0 || uint64(r.Block)+uint64(r.Count) > format.MaxBlocks:
@@ -67,7 +67,7 @@ func (r *Record) Check() error {
 	case len(r.Sums) != int(r.Count) || len(r.Payload) != int(r.Count)*block.Size:
 		return block.Errorf(block.Invalid, "record %v: %d blocks have %d checksums and %d bytes of payload", r.LSN, r.Count, len(r.Sums), len(r.Payload))
 	case !validCipherMeta(r.Seals, r.Count):
-		return block.Errorf(block.Invalid, "record %v: %d blocks have invalid cipher metadata: %d entries, or one that is zero", r.LSN, r.Count, len(r.Seals))
+		return block.Errorf(block.Invalid, "record %v: %d blocks have the wrong number of nonces and tags (%d), or one that is zero", r.LSN, r.Count, len(r.Seals))
 	}
 	return nil
 }
@@ -202,15 +202,15 @@ func (g *Segment) EnqueueConfig(config []byte) *Ticket {
 func (s *Store) step(op *Op) (step, error) {
 	switch {
 	case op.Segment == nil || op.Segment.store != s:
-		return step{}, block.Errorf(block.Invalid, "the op's segment does not belong to this log store")
+		return step{}, block.Errorf(block.Invalid, "the operation's segment does not belong to this log store")
 	case (op.Promise != 0 && (op.Config != nil || op.Records != nil)) || (op.Config != nil && op.Records != nil):
-		return step{}, block.Errorf(block.Invalid, "an op must have exactly one of Records, Promise and Config")
+		return step{}, block.Errorf(block.Invalid, "a log store operation must have exactly one of Records, Promise and Config")
 	case op.Config != nil:
 		rec, err := op.Segment.configRecord(op.Config, 0)
 		return step{seg: op.Segment, internal: rec}, err
 	case op.Promise != 0:
 		if op.Promise > block.MaxVolumeEpoch {
-			return step{}, block.Errorf(block.Invalid, "volume epoch %d is above %d", op.Promise, block.MaxVolumeEpoch)
+			return step{}, block.Errorf(block.Invalid, "volume epoch %d is above the maximum of %d", op.Promise, block.MaxVolumeEpoch)
 		}
 		d := format.Descriptor{Seg: op.Segment.idx, Type: format.TypePromise, Block: uint32(op.Promise)}
 		return step{seg: op.Segment, internal: &internalRecord{d: d}}, nil
@@ -225,7 +225,7 @@ func (s *Store) step(op *Op) (step, error) {
 		}
 	}
 	if op.Segment.offPath.Load() > maxOffPath {
-		return step{}, block.Errorf(block.Unavailable, "segment %v holds %d records that are not linked to its chain; first send the missing records after %v",
+		return step{}, block.Errorf(block.Unavailable, "segment %v holds %d records beyond a gap in its log; first send the missing records after LSN %v",
 			op.Segment.id, op.Segment.offPath.Load(), op.Segment.SCL())
 	}
 	return step{seg: op.Segment, recs: op.Records}, nil
@@ -239,7 +239,7 @@ func (s *Store) enqueue(t *Ticket) *Ticket {
 		return t.fail(err)
 	}
 	s.mu.queued += t.bytes
-	invariant.That(s.mu.queued <= maxQueued, "callers of Enqueue bound what they have in flight")
+	invariant.That(s.mu.queued <= maxQueued, "callers of Enqueue have queued more bytes than the limit")
 	s.mu.queue = append(s.mu.queue, t)
 	return t
 }
@@ -379,7 +379,7 @@ func (w *hotLog) promoteLocked() {
 // configRecord returns a CONFIG record for g.
 func (g *Segment) configRecord(config []byte, flags uint8) (*internalRecord, error) {
 	if len(config) > format.MaxConfigBytes {
-		return nil, block.Errorf(block.Invalid, "configuration of %d bytes is longer than %d", len(config), format.MaxConfigBytes)
+		return nil, block.Errorf(block.Invalid, "segment configuration of %d bytes is longer than %d bytes", len(config), format.MaxConfigBytes)
 	}
 	n := format.ConfigPages(config)
 	p := alignedPages(n)

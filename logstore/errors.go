@@ -60,7 +60,7 @@ func flushError(err error, what, name string) error {
 	case vfs.Full:
 		return block.Wrap(block.NoSpace, err, "the disk is full: %s %s", what, name)
 	}
-	return block.Wrap(block.Unavailable, err, "the disk failed: %s %s", what, name)
+	return block.Wrap(block.Unavailable, err, "disk error while %s %s", what, name)
 }
 
 const (

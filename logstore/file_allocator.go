@@ -456,7 +456,7 @@ func (a *allocator) activate(b newFile, h format.FileHeader) (hd head, err error
 		return hd, diskError(err, "renaming", name)
 	}
 	if err := a.fs.SyncDir(a.dir); err != nil { // either name may be the durable one now
-		return hd, block.Wrap(block.Unavailable, err, "the disk failed: syncing %s", a.dir)
+		return hd, block.Wrap(block.Unavailable, err, "disk error while syncing %s", a.dir)
 	}
 	f := newLogFile(a.pool, a.dir, format.LogName(h.Seq), h)
 	switch b.source {

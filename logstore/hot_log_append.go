@@ -149,7 +149,7 @@ func (w *hotLog) relogConfig(g *Segment, rec *internalRecord, room format.PageNo
 	}
 	st := g.State()
 	now, err := g.configRecord(st.Config, rec.d.Flags)
-	invariant.That(err == nil, "a configuration that was logged can be logged again")
+	invariant.That(err == nil, "cannot encode a segment configuration that was logged before")
 	now.d.Block = uint32(st.Promised)
 	return w.batch.add(item{seg: g, d: now.d, sums: now.sums, payload: now.payload, internal: now}, room, w.store.cfg.MaxBatchBytes)
 }
@@ -187,7 +187,7 @@ func (w *hotLog) write() error {
 			return err
 		}
 		if b.pages() > h.room() {
-			invariant.Violated("batch of %d pages does not fit into a new file of %d", b.pages(), h.room())
+			invariant.Violated("batch of %d pages does not fit into a new log file of %d pages", b.pages(), h.room())
 		}
 	}
 	if err := w.store.allocator.admit(h, class); err != nil {
@@ -209,7 +209,7 @@ func (w *hotLog) write() error {
 
 // writeBatch writes a batch at head h and makes it durable. Error kinds: NoSpace, Unavailable.
 func (s *Store) writeBatch(b *batch, h *head, seq format.BatchSeq) (took time.Duration, err error) {
-	invariant.That(!b.encrypted || !h.plain(), "encrypted blocks go only to files that have room for cipher metadata")
+	invariant.That(!b.encrypted || !h.plain(), "encrypted blocks were sent to a log file whose format has no room for nonces and tags")
 	h.file.claims.claim(h.next + b.pages())
 	b.encode(h, seq)
 	defer b.release()
@@ -219,7 +219,7 @@ func (s *Store) writeBatch(b *batch, h *head, seq format.BatchSeq) (took time.Du
 	}
 	if !mutant.On(mutant.NoSync) && !s.hot.flushesLater() {
 		if err := h.writer.Sync(); err != nil {
-			return 0, block.Wrap(block.Unavailable, err, "the disk failed: syncing %s", h.file.name)
+			return 0, block.Wrap(block.Unavailable, err, "disk error while syncing %s", h.file.name)
 		}
 	}
 	h.footer.add(b.header[:b.used], &h.file.header)

@@ -122,15 +122,15 @@ func (r *CopyRun) check() error {
 	}
 	switch {
 	case r.Count == 0 || uint64(r.Block)+uint64(r.Count) > format.MaxBlocks || r.Block%leafBlocks+block.Index(r.Count) > leafBlocks:
-		return block.Errorf(block.Invalid, "the copied range of %d blocks from block %d is not within one index leaf", r.Count, r.Block)
+		return block.Errorf(block.Invalid, "the %d blocks copied from a peer, from block %d, cross a 2 MiB index leaf boundary", r.Count, r.Block)
 	case r.Kind > format.RunData || data > int(block.MaxRecordBlocks) || len(r.Sums) != data || len(r.Payload) != data*block.Size:
 		return block.Errorf(block.Invalid, "the copied range of %d blocks (%v) has %d checksums and %d bytes of payload",
 			r.Count, r.Kind, len(r.Sums), len(r.Payload))
 	case !validCipherMeta(r.Seals, block.Count(data)):
-		return block.Errorf(block.Invalid, "the copied range of %d blocks (%v) has invalid cipher metadata: %d entries, or one that is zero",
+		return block.Errorf(block.Invalid, "the copied range of %d blocks (%v) has the wrong number of nonces and tags (%d), or one that is zero",
 			r.Count, r.Kind, len(r.Seals))
 	case r.MaxLSN > r.Cut:
-		return block.Errorf(block.Invalid, "blocks copied as of %v cannot have changed later, at %v", r.Cut, r.MaxLSN)
+		return block.Errorf(block.Invalid, "blocks copied from a peer as of LSN %v claim a later change, at LSN %v", r.Cut, r.MaxLSN)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func (g *Segment) Hydrate(cut block.LSN) error {
 		return err
 	}
 	if g.Hydration().On {
-		return block.Errorf(block.Unavailable, "segment %v received more copied blocks while the end of its hydration was being logged", g.id)
+		return block.Errorf(block.Unavailable, "segment %v received more copied blocks while the end of its rebuild was being logged", g.id)
 	}
 	return nil
 }

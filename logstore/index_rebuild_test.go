@@ -318,7 +318,7 @@ func TestInspectCheckpoints(t *testing.T) {
 		why  [2]string // for the newer and the older checkpoint
 		used int       // index of the one used, or -1
 	}{
-		{"whole", nil, [2]string{"newest", "a newer one"}, 0},
+		{"whole", nil, [2]string{"newest", "a newer checkpoint"}, 0},
 		{"the newer state", []string{ckpt.StateName(2)}, [2]string{"damaged", "newest"}, 1},
 		{"both", []string{ckpt.StateName(2), ckpt.LeavesName(1)}, [2]string{"damaged", "damaged"}, -1},
 		{"the newer manifest", []string{ckpt.ManifestName(1)}, [2]string{"newest", "damaged"}, 0},

@@ -468,7 +468,7 @@ func chooseCheckpoint(all []slotInfo, parts []foundFile) (infos []CheckpointInfo
 		case c.manifest == nil:
 			c.Why = "there is none"
 		case used:
-			c.Why = "a newer one is intact"
+			c.Why = "a newer checkpoint is intact"
 		case !newest && !tailIntact(parts, c.manifest.At):
 			c.Why = "it needs log files that were freed after the newer checkpoint; it is used only if the log alone is damaged"
 		default:

@@ -35,7 +35,7 @@ func (g *Segment) Scan(after, upTo block.LSN, maxBytes block.ByteCount, fn func(
 			return err
 		}
 	}
-	return block.Errorf(block.NotFound, "segment %v has no record after %v up to %v", g.id, after, upTo)
+	return block.Errorf(block.NotFound, "segment %v has no record after LSN %v up to LSN %v", g.id, after, upTo)
 }
 
 // scanOnce is like Scan, but may deliver nothing if the floor (the oldest readable LSN) rises
@@ -87,7 +87,7 @@ func (g *Segment) scanView(after, upTo block.LSN) (*scanView, error) {
 	defer g.mu.RUnlock()
 	x := &g.mu.index
 	if scl := x.Chain.SCL(); upTo > scl {
-		return nil, block.Errorf(block.Behind, "segment %v is complete up to %v, not up to %v", g.id, scl, upTo)
+		return nil, block.Errorf(block.Behind, "segment %v has all records only up to LSN %v, not up to %v", g.id, scl, upTo)
 	}
 	if err := x.Hydration.Tells(after); err != nil {
 		return nil, block.Wrap(block.KindOf(err), err, "segment %v", g.id)
@@ -312,7 +312,7 @@ func (g *Segment) collectRecords(v *scanView, after, upTo block.LSN, maxBytes bl
 		return nil, err
 	}
 	if last := refs[len(refs)-1].d.LSN; upTo == v.floor && !full && last != upTo {
-		return nil, block.Errorf(block.NotFound, "segment %v no longer has the records after %v in its log", g.id, last)
+		return nil, block.Errorf(block.NotFound, "segment %v no longer has the records after LSN %v in its log", g.id, last)
 	}
 	return refs, nil
 }
@@ -353,7 +353,7 @@ func checkLinks(id block.SegmentID, refs []recordRef, after block.LSN) error {
 		last = refs[i].d.LSN
 	}
 	if len(refs) == 0 {
-		return block.Errorf(block.NotFound, "segment %v no longer has the records after %v in its log", id, after)
+		return block.Errorf(block.NotFound, "segment %v no longer has the records after LSN %v in its log", id, after)
 	}
 	return nil
 }

@@ -211,7 +211,7 @@ func (r *replay) install() {
 			s.hot.needStatus = append(s.hot.needStatus, g)
 		}
 		if g.mu.health.declared {
-			s.cfg.Logger.Error("segment is damaged: it may have lost records above its SCL", "segment", g.id, "scl", scl)
+			s.cfg.Logger.Error("segment is damaged: it may have lost its newest records", "segment", g.id, "scl", scl)
 		}
 	}
 	s.mu.nextSeg = r.top + 1

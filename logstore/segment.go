@@ -173,7 +173,7 @@ func (g *Segment) setFloorLocked(lsn block.LSN) error {
 		lsn = c.AtOrBelow(g.mu.pins.allow(lsn, before))
 	}
 	if !c.SetFloor(lsn, &g.mu.index) {
-		return block.Errorf(block.Invalid, "segment %v cannot raise its floor to %v: that LSN is not on its chain, which ends at %v", g.id, lsn, c.SCL())
+		return block.Errorf(block.Invalid, "segment %v cannot discard versions before LSN %v: it is not in its history, which ends at %v", g.id, lsn, c.SCL())
 	}
 	g.settled.Add(int64(before - len(c.Path())))
 	g.publishLocked()
@@ -290,16 +290,16 @@ func (g *Segment) Pin(lsn block.LSN) (release func(), err error) {
 	c := &g.mu.index.Chain
 	switch {
 	case g.mu.index.Hydration.On:
-		return nil, block.Errorf(block.Unavailable, "segment %v is still copying its data from peers, so it cannot be pinned", g.id)
+		return nil, block.Errorf(block.Unavailable, "segment %v is still copying its data from peers, so no LSN can be pinned for reading", g.id)
 	case lsn < g.mu.index.Readable():
-		return nil, block.Errorf(block.Stale, "segment %v has discarded versions older than %v, so %v can no longer be pinned",
+		return nil, block.Errorf(block.Stale, "segment %v has discarded versions older than %v, so LSN %v can no longer be pinned for reading",
 			g.id, g.mu.index.Readable(), lsn)
 	case lsn > c.SCL():
-		return nil, block.Errorf(block.Behind, "segment %v is complete up to %v, not up to %v", g.id, c.SCL(), lsn)
+		return nil, block.Errorf(block.Behind, "segment %v has all records only up to LSN %v, not up to %v", g.id, c.SCL(), lsn)
 	case !c.OnPath(lsn):
-		return nil, block.Errorf(block.Invalid, "segment %v has no record %v on its chain to pin", g.id, lsn)
+		return nil, block.Errorf(block.Invalid, "segment %v cannot pin LSN %v for reading: that record is not in its history", g.id, lsn)
 	case len(g.mu.pins.held) == MaxPins:
-		return nil, block.Errorf(block.Unavailable, "segment %v already has %d pins; release one first", g.id, MaxPins)
+		return nil, block.Errorf(block.Unavailable, "segment %v already has %d LSNs pinned for reading; release one first", g.id, MaxPins)
 	}
 	p := &pin{lsn}
 	g.mu.pins.held = append(g.mu.pins.held, p)

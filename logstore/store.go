@@ -145,7 +145,7 @@ func (s *Store) Segments() []*Segment {
 // Exists, Invalid, NoSpace, and those of Wait.
 func (s *Store) CreateSegment(id block.SegmentID, promise block.VolumeEpoch, config []byte) (*Segment, error) {
 	if id.IsZero() || promise > block.MaxVolumeEpoch {
-		return nil, block.Errorf(block.Invalid, "a segment needs an id, and a promised epoch of at most %d", block.MaxVolumeEpoch)
+		return nil, block.Errorf(block.Invalid, "a segment needs an id, and a volume epoch of at most %d", block.MaxVolumeEpoch)
 	}
 	if sp := s.Space(); sp.Level >= SpaceNoSegments {
 		what := "the amount of live data"
@@ -182,7 +182,7 @@ func (s *Store) reserveSegment(id block.SegmentID) (format.SegIndex, error) {
 	case s.mu.segments[id] != nil || s.mu.making[id]:
 		return 0, block.Errorf(block.Exists, "segment %v already exists", id)
 	case len(s.mu.segments)+len(s.mu.making) >= MaxSegments:
-		return 0, block.Errorf(block.NoSpace, "a store holds at most %d segments", MaxSegments)
+		return 0, block.Errorf(block.NoSpace, "a log store holds at most %d segments", MaxSegments)
 	}
 	s.mu.making[id] = true
 	s.mu.nextSeg++

@@ -110,7 +110,7 @@ func (c *ClusterCalls) Upgrade(ctx context.Context) (level uint32, err error) {
 		info, _ := c.ClusterInfo(ctx) // if this fails, the first error is good enough
 		for _, m := range info.Members {
 			if m.Leader && info.Knows == 0 {
-				return 0, block.Errorf(block.Version, "the leader %s predates cluster versions: upgrade it first", m.ID)
+				return 0, block.Errorf(block.Version, "the metadata leader %s runs a release that predates cluster versions: upgrade it first", m.ID)
 			}
 		}
 	}

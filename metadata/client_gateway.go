@@ -119,7 +119,7 @@ func (c *GatewayCalls) PG(ctx context.Context, nameOrID string, epoch block.Volu
 		return PGConfig{}, err
 	}
 	if len(page.PGs) == 0 || page.PGs[0].Index != index {
-		return PGConfig{}, block.Errorf(block.NotFound, "volume %s: group %v is not placed: nothing has been written to it", nameOrID, index)
+		return PGConfig{}, block.Errorf(block.NotFound, "volume %s: group %v has no copies yet: nothing has been written to it", nameOrID, index)
 	}
 	return page.PGs[0], nil
 }
@@ -129,7 +129,7 @@ func (c *GatewayCalls) PG(ctx context.Context, nameOrID string, epoch block.Volu
 // epoch (R3). Error kinds: NotFound, Fenced.
 func (c *GatewayCalls) PGs(ctx context.Context, nameOrID string, epoch block.VolumeEpoch, from block.PGIndex, limit int) (PGPage, error) {
 	if limit < 1 || limit > MaxPGPage {
-		return PGPage{}, block.Errorf(block.Invalid, "a page of %d groups is not within 1 to %d", limit, MaxPGPage)
+		return PGPage{}, block.Errorf(block.Invalid, "cannot list %d groups at a time: the page size must be 1 to %d", limit, MaxPGPage)
 	}
 	reply, err := call(ctx, c.link, pb.MetadataClient.ListPGs, &pb.ListPGsRequest{
 		Volume: nameOrID, Epoch: uint32(epoch), From: uint32(from), Limit: uint32(limit),
@@ -166,7 +166,7 @@ func onlyPG(reply *pb.PGsReply, err error) (PGConfig, error) {
 		return PGConfig{}, err
 	}
 	if len(page.PGs) != 1 {
-		return PGConfig{}, block.Errorf(block.Unknown, "metadata service: answered %d groups, not 1", len(page.PGs))
+		return PGConfig{}, block.Errorf(block.Unknown, "metadata service: returned %d groups instead of 1", len(page.PGs))
 	}
 	return page.PGs[0], nil
 }

@@ -73,7 +73,7 @@ func (c *GatewayCalls) RenewLease(ctx context.Context, r LeaseReport) (LeaseRepl
 		select {
 		case <-own.done: // the batched call times out now too, with a more useful error
 		case <-time.After(renewGrace):
-			return LeaseReply{}, block.Wrap(block.Unavailable, ctx.Err(), "metadata service: timed out behind the renewal of other leases")
+			return LeaseReply{}, block.Wrap(block.Unavailable, ctx.Err(), "metadata service: timed out while waiting for the renewal of other leases")
 		}
 	}
 	if own.err != nil {
@@ -150,7 +150,7 @@ func (rs *renewals) renewBatch(batch []*renewal, singly bool) {
 		return
 	}
 	if n := len(reply.GetLeases()); err == nil && n != len(batch) {
-		err = block.Errorf(block.Unknown, "metadata service: answered for %d leases, not %d", n, len(batch))
+		err = block.Errorf(block.Unknown, "metadata service: returned results for %d leases instead of %d", n, len(batch))
 	}
 	for i, r := range batch {
 		switch {

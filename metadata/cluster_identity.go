@@ -278,7 +278,7 @@ func (l *link) LogEnd(ctx context.Context) (end Position, leads bool, err error)
 	}
 	h := HeadingOf(header)
 	if h.Cluster.IsZero() {
-		return Position{}, false, block.Errorf(block.Version, "the metadata member at %s does not report where its log ends", to.addr)
+		return Position{}, false, block.Errorf(block.Version, "the metadata member at %s does not report where its Raft log ends", to.addr)
 	}
 	return h.End, h.Position != (Position{}), nil
 }

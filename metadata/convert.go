@@ -22,7 +22,7 @@ func IDFromPB[T ~[16]byte](what string, b []byte) (T, error) {
 	case 16:
 		return T(b), nil
 	}
-	return id, block.Errorf(block.Invalid, "%s id of %d bytes, not 16", what, len(b))
+	return id, block.Errorf(block.Invalid, "%s id has %d bytes instead of 16", what, len(b))
 }
 
 // IDToPB returns the 16 bytes of id, or nil for the zero id.
@@ -69,7 +69,7 @@ func SegmentRefsToPB(refs []SegmentRef) []*pb.SegmentRef { return sliceutil.Map(
 // than limit.
 func SegmentRefsFromPB(ps []*pb.SegmentRef, limit int) ([]SegmentRef, error) {
 	if len(ps) > limit {
-		return nil, block.Errorf(block.Invalid, "%d segments in one message, more than %d", len(ps), limit)
+		return nil, block.Errorf(block.Invalid, "a message lists %d segments, more than the limit of %d", len(ps), limit)
 	}
 	return mapErr(ps, segmentRefFromPB)
 }

@@ -35,7 +35,7 @@ func RegistrationFromPB(p *pb.RegisterNodeRequest) (r NodeRegistration, err erro
 		return r, err
 	}
 	if n := len(p.GetFormer()); n > MaxFormer {
-		return r, block.Errorf(block.Invalid, "node %s reports %d earlier starts, more than %d", r.Node, n, MaxFormer)
+		return r, block.Errorf(block.Invalid, "node %s reports %d earlier starts, more than the limit of %d", r.Node, n, MaxFormer)
 	}
 	if r.Former, err = mapErr(p.GetFormer(), func(b []byte) (Session, error) { return IDFromPB[Session]("former session", b) }); err != nil {
 		return r, err
@@ -81,19 +81,19 @@ func HeartbeatFromPB(p *pb.HeartbeatRequest) (h Heartbeat, err error) {
 		return h, err
 	}
 	if n := len(p.GetSegments()); n > MaxSegmentReports {
-		return h, block.Errorf(block.Invalid, "heartbeat of node %s reports %d segments, more than %d", h.Node, n, MaxSegmentReports)
+		return h, block.Errorf(block.Invalid, "heartbeat of node %s reports %d segments, more than the limit of %d", h.Node, n, MaxSegmentReports)
 	}
 	if h.Segments, err = mapErr(p.GetSegments(), reportFromPB); err != nil {
 		return h, err
 	}
 	if n := len(p.GetUses()); n > MaxUses {
-		return h, block.Errorf(block.Invalid, "heartbeat of node %s reports the usage of %d volumes, more than %d", h.Node, n, MaxUses)
+		return h, block.Errorf(block.Invalid, "heartbeat of node %s reports the usage of %d volumes, more than the limit of %d", h.Node, n, MaxUses)
 	}
 	if h.Uses, err = mapErr(p.GetUses(), useFromPB); err != nil {
 		return h, err
 	}
 	if n := len(p.GetWhole()); n > MaxVolumes {
-		return h, block.Errorf(block.Invalid, "heartbeat of node %s names %d volumes, more than %d", h.Node, n, MaxVolumes)
+		return h, block.Errorf(block.Invalid, "heartbeat of node %s names %d volumes, more than the limit of %d", h.Node, n, MaxVolumes)
 	}
 	if h.Whole, err = volumesFromPB(p.GetWhole()); err != nil {
 		return h, err
@@ -118,7 +118,7 @@ func reportToPB(r SegmentReport) *pb.SegmentReport {
 
 func reportFromPB(p *pb.SegmentReport) (r SegmentReport, err error) {
 	if len(p.GetState()) > MaxText {
-		return r, block.Errorf(block.Invalid, "a segment's state of %d bytes is longer than %d", len(p.GetState()), MaxText)
+		return r, block.Errorf(block.Invalid, "a segment's state of %d bytes is longer than %d bytes", len(p.GetState()), MaxText)
 	}
 	r.State, r.Lag, r.Damaged = p.GetState(), block.ByteCount(p.GetLag()), p.GetDamaged()
 	r.Rate, r.Ends = block.ByteCount(p.GetRate()), max(0, time.Duration(p.GetEndsNs()))
@@ -206,7 +206,7 @@ func writerToPB(w ActiveWriter) *pb.ActiveWriter {
 
 func writersFromPB(all []*pb.ActiveWriter) ([]ActiveWriter, error) {
 	if len(all) > MaxVolumes {
-		return nil, block.Errorf(block.Invalid, "a heartbeat reports %d writers, more than %d", len(all), MaxVolumes)
+		return nil, block.Errorf(block.Invalid, "a heartbeat reports %d writers, more than the limit of %d", len(all), MaxVolumes)
 	}
 	return mapErr(all, func(p *pb.ActiveWriter) (ActiveWriter, error) {
 		id, err := IDFromPB[block.VolumeID]("volume", p.GetVolume())

@@ -57,7 +57,7 @@ func pgFromPB(p *pb.PG, nodes []Segment) (PGConfig, error) {
 	}
 	for i, s := range p.GetSegments() {
 		if int(s.GetNode()) >= len(nodes) {
-			return pg, block.Errorf(block.Invalid, "group %v names node %d of %d", pg.Index, s.GetNode(), len(nodes))
+			return pg, block.Errorf(block.Invalid, "group %v refers to node number %d, but the message lists only %d nodes", pg.Index, s.GetNode(), len(nodes))
 		}
 		seg := nodes[s.GetNode()]
 		seg.Born, seg.Hydrated, seg.Doubted = block.VolumeEpoch(s.GetBorn()), s.GetHydrated(), s.GetDoubted()
@@ -71,7 +71,7 @@ func pgFromPB(p *pb.PG, nodes []Segment) (PGConfig, error) {
 		members := make([]int, len(set.GetMembers()))
 		for i, m := range set.GetMembers() {
 			if int(m) >= len(pg.Segments) {
-				return pg, block.Errorf(block.Invalid, "group %v has a quorum set with member %d of %d", pg.Index, m, len(pg.Segments))
+				return pg, block.Errorf(block.Invalid, "the quorum of group %v refers to copy number %d, but the group has only %d copies", pg.Index, m, len(pg.Segments))
 			}
 			members[i] = int(m)
 		}
@@ -142,7 +142,7 @@ func lackingFromPB(p *pb.LackingCopies) (*Lacking, error) {
 	}
 	n := len(p.GetPgs())
 	if n > MaxLacking || len(p.GetMemberships()) != n || len(p.GetCopies()) != n {
-		return nil, block.Errorf(block.Invalid, "the lists of %d degraded groups, %d epochs and %d sets differ in length, or are longer than %d",
+		return nil, block.Errorf(block.Invalid, "a gateway reports %d degraded groups, %d epochs and %d sets of copies: the counts must be equal, and at most %d",
 			n, len(p.GetMemberships()), len(p.GetCopies()), MaxLacking)
 	}
 	l := &Lacking{More: p.GetMore()}
@@ -167,7 +167,7 @@ func reachedToPB(r Reached) *pb.Reached {
 
 func reachedFromPB(p *pb.Reached) (r Reached, err error) {
 	if n := len(p.GetReached()) + len(p.GetMissed()); n > MaxAsked {
-		return r, block.Errorf(block.Invalid, "a probe report lists %d nodes, more than %d", n, MaxAsked)
+		return r, block.Errorf(block.Invalid, "a reachability report lists %d nodes, more than the limit of %d", n, MaxAsked)
 	}
 	return Reached{Reached: sliceutil.Map(p.GetReached(), nodeID), Missed: sliceutil.Map(p.GetMissed(), nodeID)}, nil
 }

@@ -53,7 +53,7 @@ func OriginFromPB(p *pb.Origin) (*Origin, error) {
 		Brought: p.GetBrought(), Loose: p.GetLoose(), LSN: block.LSN(p.GetLsn()),
 	}
 	if len(o.Store) > MaxText || len(o.Name) > MaxText {
-		return nil, block.Errorf(block.Invalid, "the origin of a volume has names longer than %d bytes", MaxText)
+		return nil, block.Errorf(block.Invalid, "the description of a restored volume's source has names longer than %d bytes", MaxText)
 	}
 	var err error
 	if o.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
@@ -178,17 +178,17 @@ func LeaseReportFromPB(p *pb.RenewLeaseRequest) (r LeaseReport, err error) {
 		return r, err
 	}
 	if len(p.GetUnhealthy()) > MaxUnhealthy || len(p.GetCounters()) > MaxCounters || len(p.GetChanging()) > MaxChanging {
-		return r, block.Errorf(block.Invalid, "lease report of volume %s has %d segments, %d counters and %d changes, more than %d, %d and %d",
+		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s has %d segments, %d counters and %d changes, more than %d, %d and %d",
 			r.Volume, len(p.GetUnhealthy()), len(p.GetCounters()), len(p.GetChanging()), MaxUnhealthy, MaxCounters, MaxChanging)
 	}
 	if n := len(p.GetWentBack()); n > MaxNodes {
-		return r, block.Errorf(block.Invalid, "lease report of volume %s names %d rolled-back nodes, more than %d", r.Volume, n, MaxNodes)
+		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s names %d rolled-back nodes, more than %d", r.Volume, n, MaxNodes)
 	}
 	if n := len(p.GetClients().GetNames()); n > MaxClients {
-		return r, block.Errorf(block.Invalid, "lease report of volume %s names %d clients, more than %d", r.Volume, n, MaxClients)
+		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s names %d clients, more than %d", r.Volume, n, MaxClients)
 	}
 	if n := len(p.GetServed()); n > MaxServed {
-		return r, block.Errorf(block.Invalid, "lease report of volume %s has %d clients, more than %d", r.Volume, n, MaxServed)
+		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s has %d clients, more than %d", r.Volume, n, MaxServed)
 	}
 	r.Served = sliceutil.Map(p.GetServed(), ServedFromPB)
 	if r.Clients = p.GetClients().GetNames(); p.GetClients() == nil {
@@ -206,7 +206,7 @@ func LeaseReportFromPB(p *pb.RenewLeaseRequest) (r LeaseReport, err error) {
 	})
 	for name := range p.GetCounters() {
 		if len(name) > MaxText {
-			return r, block.Errorf(block.Invalid, "lease report of volume %s has a counter name of %d bytes", r.Volume, len(name))
+			return r, block.Errorf(block.Invalid, "the lease renewal of volume %s has a counter name that is too long: %d bytes", r.Volume, len(name))
 		}
 	}
 	r.Counters, r.Traffic = withoutTraffic(p.GetCounters())

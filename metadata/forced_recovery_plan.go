@@ -223,7 +223,7 @@ func (s *survivors) limit(plan TrustPlan, level uint32) (TrustPlan, error) {
 	}
 	switch {
 	case !s.votes(plan.Best):
-		return refuse(plan.Best, "does not vote, and has writes that the remaining voters lack")
+		return refuse(plan.Best, "does not count toward quorums, and has writes that the copies that do count lack")
 	case plan.AtRisk && len(plan.Rebuild) > 0:
 		return refuse(plan.Rebuild[0], "was being rebuilt, and holds a mix of old and new blocks")
 	case s.first(s.p.Sets[0], CopyLost) < 0:

@@ -49,7 +49,7 @@ func OpenPosition(text string) (Position, error) {
 	plain, _, _ := strings.Cut(text, " ")
 	p, err := ParsePosition(plain)
 	if err != nil || p.Sealed() != text {
-		return Position{}, block.Errorf(block.Corrupt, "the stored log position %q is damaged", text)
+		return Position{}, block.Errorf(block.Corrupt, "the stored Raft log position %q is damaged", text)
 	}
 	return p, nil
 }

@@ -112,7 +112,7 @@ func (r NodeRegistration) Check() error {
 	case r.Capacity == 0:
 		return block.Errorf(block.Invalid, "node %s registers with a capacity of 0 bytes", r.Node)
 	case r.Session == Session{}:
-		return block.Errorf(block.Invalid, "node %s registers without a session", r.Node)
+		return block.Errorf(block.Invalid, "node %s registers without a session id", r.Node)
 	}
 	return nil
 }

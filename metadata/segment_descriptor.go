@@ -50,7 +50,7 @@ func OpenCard(b []byte) (c Card, err error) {
 	}
 	page, err := pgPageFromPB(p.GetGroup())
 	if err != nil || len(page.PGs) != 1 {
-		return c, block.Wrap(block.Corrupt, err, "the segment descriptor of volume %s has %d groups", c.Volume.ID, len(page.PGs))
+		return c, block.Wrap(block.Corrupt, err, "the metadata stored with a segment of volume %s describes %d groups instead of one", c.Volume.ID, len(page.PGs))
 	}
 	c.Group, c.At = page.PGs[0], Position{Term: LogTerm(p.GetTerm()), Index: LogIndex(p.GetIndex())}
 	return c, nil
@@ -146,7 +146,7 @@ func ListingFromPB(p *pb.ListCopiesRequest) (l Listing, err error) {
 		return l, err
 	}
 	if n := len(p.GetCopies()); n > MaxListed || l.Disk.IsZero() {
-		return l, block.Errorf(block.Invalid, "node %s, disk %s, lists %d segments in one part, more than %d", l.Node, l.Disk, n, MaxListed)
+		return l, block.Errorf(block.Invalid, "node %s, disk %s, lists %d segments in one message, more than the limit of %d", l.Node, l.Disk, n, MaxListed)
 	}
 	l.Copies, err = mapErr(p.GetCopies(), func(p *pb.ListedCopy) (c ListedCopy, err error) {
 		c = ListedCopy{Membership: block.MembershipEpoch(p.GetMembership()), Promised: block.VolumeEpoch(p.GetPromised()),

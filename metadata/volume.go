@@ -30,9 +30,9 @@ func (q Quorum) Check() error {
 	case q.Copies < 1 || q.Copies > MaxCopies:
 		return block.Errorf(block.Invalid, "a volume must have 1 to %d copies, not %d", MaxCopies, q.Copies)
 	case q.Write < 1 || q.Write > q.Copies:
-		return block.Errorf(block.Invalid, "write quorum %d is not within 1 to %d copies", q.Write, q.Copies)
+		return block.Errorf(block.Invalid, "write quorum %d must be between 1 and the number of copies, %d", q.Write, q.Copies)
 	case q.Read < 1 || q.Read > q.Copies:
-		return block.Errorf(block.Invalid, "read quorum %d is not within 1 to %d copies", q.Read, q.Copies)
+		return block.Errorf(block.Invalid, "read quorum %d must be between 1 and the number of copies, %d", q.Read, q.Copies)
 	case q.Write+q.Read <= q.Copies:
 		return block.Errorf(block.Invalid, "write quorum %d and read quorum %d of %d copies might not overlap: their sum must be at least %d",
 			q.Write, q.Read, q.Copies, q.Copies+1)

@@ -97,7 +97,7 @@ func (k *Keys) Check() error {
 		return block.Errorf(block.NoSpace, "the volume would have %d key holders, more than %d: remove one first", len(k.Holders), MaxHolders)
 	}
 	if n, links := len(k.Numbers), len(k.Links); n == 0 || links > 0 && links != (n-1)*LinkBytes {
-		return block.Errorf(block.Invalid, "%d data keys of a volume have links of %d bytes", n, links)
+		return block.Errorf(block.Invalid, "a volume has %d data keys, but its older keys are stored in %d bytes, which does not match", n, links)
 	}
 	for i, n := range k.Numbers {
 		if slices.Contains(k.Numbers[:i], n) {

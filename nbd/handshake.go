@@ -72,7 +72,7 @@ func (h *handshake) run() (*session, error) {
 	}
 	flags := binary.BigEndian.Uint32(p)
 	if unknown := flags &^ uint32(flagFixedNewstyle|flagNoZeroes); unknown != 0 {
-		return nil, block.Errorf(block.Invalid, "client flags %#x were not offered", unknown)
+		return nil, block.Errorf(block.Invalid, "the client set handshake flags %#x, which the server did not offer", unknown)
 	}
 	h.fixed = flags&uint32(flagFixedNewstyle) != 0
 	h.noZeroes = flags&uint32(flagNoZeroes) != 0

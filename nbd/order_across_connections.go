@@ -134,7 +134,7 @@ func (c *conn) awaitPriorConns() error {
 		c.priorConns = slices.DeleteFunc(c.priorConns, (*priorConn).done)
 	}
 	if d := time.Since(began); d >= time.Second {
-		c.srv.cfg.Log.Info("a write was delayed until older connections from the same machine had been read",
+		c.srv.cfg.Log.Info("to keep writes in order, a write waited for the requests on older connections from the same machine",
 			"export", c.export.Name, "client", c.remoteAddr(), "for", d.String(), "unread", len(c.priorConns))
 	}
 	c.priorConns = nil

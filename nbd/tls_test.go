@@ -143,7 +143,7 @@ func TestC9NamesAreNotTaken(t *testing.T) {
 		c := hello(t, s)
 		secure(c)
 		c.option(goOpt, goData("disk/me"))
-		if message := string(c.wantReply(goOpt, errPolicy)); !strings.Contains(message, "a client with another certificate has volume disk under the name me") {
+		if message := string(c.wantReply(goOpt, errPolicy)); !strings.Contains(message, "a client with another certificate is using volume disk under the client name me") {
 			t.Errorf("with %s the error is %q", caller, message)
 		}
 	}

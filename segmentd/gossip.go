@@ -120,7 +120,7 @@ func (g *gossiper) queryAll(nodes map[peerNode][]positionQuery, ask func(peerNod
 			for len(all) > 0 && g.s.ctx.Err() == nil {
 				n := min(len(all), wire.MaxStandings)
 				if err := ask(d, all[:n]); err != nil {
-					g.s.log.Debug("cannot query a peer's position", "peer", d.node, "err", err)
+					g.s.log.Debug("cannot ask a peer how far its copies are complete", "peer", d.node, "err", err)
 					break
 				}
 				all = all[n:]
@@ -227,11 +227,11 @@ func (g *gossiper) compare(q positionQuery, stand *wire.Stand) {
 	if v.Learn {
 		volume := q.h.ref().Volume
 		if err := g.s.epochRecovery.recoverOne(q.h, volume); err != nil && !errors.Is(err, block.NotFound) {
-			g.s.log.Info("cannot fetch a volume's newest epoch yet", "segment", q.h.log.ID(), "volume", volume, "err", err)
+			g.s.log.Info("cannot fetch a volume's newest fencing epoch from the metadata service yet", "segment", q.h.log.ID(), "volume", volume, "err", err)
 		}
 	}
 	if err := q.h.applyProgress(own.Epoch, wire.Progress{Floor: v.Floor}); err != nil {
-		g.s.log.Warn("cannot advance a segment's floor to its peer's", "segment", q.h.log.ID(), "peer", q.peer.Node, "floor", v.Floor, "err", err)
+		g.s.log.Warn("cannot advance a segment's oldest readable LSN to match its peer's", "segment", q.h.log.ID(), "peer", q.peer.Node, "floor", v.Floor, "err", err)
 	}
 	if v.UpTo != 0 {
 		g.s.peerTraffic.pull(q.h, v.UpTo, nil, nil)
@@ -314,7 +314,7 @@ func (g *gossiper) lookUp(list []peerLookup) (n int, err error) {
 	groups, upTo, err := g.s.cfg.Registry.PeersWithin(ctx, first.Volume, first.PG, last)
 	cancel()
 	if err != nil {
-		g.s.log.Debug("cannot look up the other copies", "volume", first.Volume, "group", first.PG, "err", err)
+		g.s.log.Debug("cannot look up the nodes that hold a segment's other copies", "volume", first.Volume, "group", first.PG, "err", err)
 		if errors.Is(err, block.NotFound) {
 			upTo = last // the volume is gone, so all its groups are too
 		}

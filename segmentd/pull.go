@@ -235,7 +235,7 @@ func (p *puller) discover() event {
 	defer cancel()
 	peers, err := p.s.cfg.Registry.Peers(ctx, p.ident.Volume, p.ident.PG)
 	if err != nil {
-		p.s.log.Warn("cannot look up the other copies", "segment", p.ident.Segment, "pg", p.ident.PG, "err", err)
+		p.s.log.Warn("cannot look up the nodes that hold a segment's other copies", "segment", p.ident.Segment, "pg", p.ident.PG, "err", err)
 	}
 	return event{in: pull.Input{Kind: pull.Found}, peers: peers}
 }
@@ -245,7 +245,7 @@ func (p *puller) beginHydration() event {
 		return event{in: pull.Input{Kind: pull.Stop, Err: err}}
 	}
 	since := p.h.log.Hydration().After
-	p.s.log.Info("hydrating: no peer's log reaches back far enough, so the changed blocks are copied", "segment", p.ident.Segment, "pg",
+	p.s.log.Info("no peer's log reaches back far enough to catch up from; copying the changed blocks instead", "segment", p.ident.Segment, "pg",
 		p.ident.PG, "since", since)
 	return event{in: pull.Input{Kind: pull.Begun, Since: since}}
 }

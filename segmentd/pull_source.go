@@ -60,7 +60,7 @@ func (src *source) run() {
 			return
 		}
 		if err != nil {
-			src.p.s.log.Info("cannot fetch from a peer", "segment", src.p.ident.Segment, "peer", src.peer.Node, "err", err)
+			src.p.s.log.Info("cannot fetch a segment's missing data from a peer", "segment", src.p.ident.Segment, "peer", src.peer.Node, "err", err)
 			src.failRequests()
 			return
 		}

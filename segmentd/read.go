@@ -24,7 +24,7 @@ var runKinds = [...]wire.RunKind{
 // admitRead finds the segment that a READ or MAP is for.
 func (c *conn) admitRead(h wire.Header, meta []byte, m *wire.Read) (*replica, error) {
 	if h.PayloadLen != 0 {
-		return nil, block.Errorf(block.Invalid, "%v frame with %d bytes of payload", h.Type, h.PayloadLen)
+		return nil, block.Errorf(block.Invalid, "%v frame must have no payload, but has %d bytes", h.Type, h.PayloadLen)
 	}
 	if err := m.Decode(meta, h.Type); err != nil {
 		return nil, err

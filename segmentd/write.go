@@ -206,7 +206,7 @@ func (c *conn) handleMend(h wire.Header, meta []byte) error {
 // decodePlain decodes a message that has no payload.
 func decodePlain(h wire.Header, meta []byte, decode func([]byte) error) error {
 	if h.PayloadLen != 0 {
-		return block.Errorf(block.Invalid, "%v frame with %d bytes of payload", h.Type, h.PayloadLen)
+		return block.Errorf(block.Invalid, "%v frame must have no payload, but has %d bytes", h.Type, h.PayloadLen)
 	}
 	return decode(meta)
 }

@@ -135,7 +135,7 @@ func (r *round) sendAck(a *pendingAck) {
 	}
 	a.replica.writer.Store(uint32(a.epoch)) // not in applyProgress, which gossip calls too (L13)
 	if err := a.replica.applyProgress(a.epoch, a.progress); err != nil {
-		r.c.log.Error("cannot apply the writer's floor and commit point", "segment", a.replica.log.ID(), "floor", a.progress.Floor, "err", err)
+		r.c.log.Error("cannot apply the gateway's oldest readable LSN and committed LSN", "segment", a.replica.log.ID(), "floor", a.progress.Floor, "err", err)
 	}
 	r.send(a.replica.appendAck(r.head[:0], a.tag, a.epoch, a.progress.Stamp))
 }

@@ -126,7 +126,7 @@ func (t *Tap) Fetch(ctx context.Context, i block.PGIndex, after, upTo block.LSN,
 		case len(m.Records) == 0 || m.Records[0].Prev > after:
 			err = block.Errorf(block.NotFound, "the segment's log does not have the record that follows %v", after)
 		case m.Records[0].Prev < after:
-			err = block.Errorf(block.Mismatch, "record %v is not in this group's history: %v follows %v", after, m.Records[0].LSN, m.Records[0].Prev)
+			err = block.Errorf(block.Mismatch, "record %v is not in this group's history, where record %v follows record %v", after, m.Records[0].LSN, m.Records[0].Prev)
 		}
 		if err != nil {
 			page.Release()

@@ -94,7 +94,7 @@ func (e *encryptor) encrypt(pg block.PGIndex, first block.Index, blocks []byte) 
 	n := crypt.Count(len(blocks) / block.Size)
 	end := crypt.Count(e.noncesUsed.Add(uint64(n)))
 	if end >= crypt.ReopenCount && end-n < crypt.ReopenCount {
-		e.end(block.Errorf(block.Closed, "volume %s: half of the nonces of epoch %d are used; the volume will be reopened", e.info.Name, e.epoch))
+		e.end(block.Errorf(block.Closed, "volume %s: half of the encryption nonces of epoch %d are used; the volume will be reopened", e.info.Name, e.epoch))
 	}
 	room := scratchPool.Get().(*crypt.Scratch)
 	defer scratchPool.Put(room)
@@ -113,7 +113,7 @@ func (e *encryptor) decrypt(pg block.PGIndex, first block.Index, d *wire.Data, d
 		return 0, nil
 	}
 	if e == nil || len(d.Seals) != len(d.Sums) {
-		return first, block.Errorf(block.Corrupt, "the read at block %d of group %v came with cipher metadata for %d blocks (volume encrypted: %v)",
+		return first, block.Errorf(block.Corrupt, "the read at block %d of group %v came with nonces and tags for %d blocks (volume encrypted: %v)",
 			first, pg, len(d.Seals), e != nil)
 	}
 	room := scratchPool.Get().(*crypt.Scratch)
@@ -246,7 +246,7 @@ func (e *encryptor) rekey() error {
 		return err
 	}
 	if v.Keys == nil {
-		return block.Errorf(block.Mismatch, "volume %s no longer has keys", v.Name)
+		return block.Errorf(block.Mismatch, "the metadata of encrypted volume %s no longer has its keys", v.Name)
 	}
 	keys, err := unwrap(ctx, e.cfg, &v)
 	if err != nil {

@@ -102,7 +102,7 @@ func (o *origin) commitFilled() {
 			return
 		}
 		if v.ctx.Err() == nil {
-			v.log.Warn("the volume has all its data, but the metadata service has not recorded that; retrying", "err", err)
+			v.log.Warn("the volume is fully restored from the backup, but the metadata service has not recorded that; retrying", "err", err)
 			v.sleep(fillRetry)
 		}
 	}

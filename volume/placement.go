@@ -142,10 +142,10 @@ func (t *groupTable) placeGroup(i block.PGIndex) {
 			return
 		}
 		if !errors.Is(err, block.Unavailable) || t.hasTimedOut(began) {
-			t.endPlacing(i, nil, block.Wrap(block.KindOf(err), err, "volume %s: placing group %v", t.info.Name, i))
+			t.endPlacing(i, nil, block.Wrap(block.KindOf(err), err, "volume %s: choosing nodes for group %v", t.info.Name, i))
 			return
 		}
-		t.log.Warn("cannot place a new group; retrying", "pg", uint32(i), "err", err)
+		t.log.Warn("cannot allocate nodes for a new protection group; retrying", "pg", uint32(i), "err", err)
 		if !t.sleep(placeRetry) {
 			return
 		}

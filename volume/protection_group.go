@@ -176,7 +176,7 @@ func (g *group) applyEffects(b *outbox, fx *pg.Effects) {
 		return
 	}
 	if fx.Stuck {
-		g.v.end(block.Errorf(block.Closed, "volume %s, group %v: no remaining copy has the recovery point; the volume must be reopened",
+		g.v.end(block.Errorf(block.Closed, "volume %s, group %v: no remaining copy has all the writes found when it was opened; the volume must be reopened",
 			g.v.info.Name, g.index))
 		return
 	}

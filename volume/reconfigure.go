@@ -109,7 +109,7 @@ func (r *reconfigurer) advance(known metadata.PGMembership) error {
 		if err := r.adopt(g, cfg, err); err != nil {
 			return err
 		}
-		r.log.Info("the group's new members are hydrated", "pg", uint32(g.index), "from", change.Point)
+		r.log.Info("the group's new copies have received all existing data", "pg", uint32(g.index), "from", change.Point)
 	}
 	if g.change().MayFinish {
 		cfg, err := r.cfg.Metadata.FinishChange(ctx, g.changeRef())

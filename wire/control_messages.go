@@ -35,7 +35,7 @@ func (p *Progress) decode(d *decoder) {
 	p.Committed = block.LSN(d.u64())
 	p.Stamp = Stamp(d.u64())
 	if p.Floor > p.Committed {
-		d.fail("floor %v is above the committed LSN %v", p.Floor, p.Committed)
+		d.fail("the oldest readable LSN %v is above the committed LSN %v", p.Floor, p.Committed)
 	}
 }
 
@@ -225,7 +225,7 @@ func (m *Fetch) Decode(meta []byte) error {
 	m.After = block.LSN(d.u64())
 	m.UpTo = block.LSN(d.u64())
 	if m.After > m.UpTo {
-		d.fail("range (%v, %v] runs backwards", m.After, m.UpTo)
+		d.fail("LSN range (%v, %v] ends before it starts", m.After, m.UpTo)
 	}
 	return d.end()
 }

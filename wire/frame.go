@@ -164,7 +164,7 @@ func ParseHeader(b []byte) (Header, error) {
 	meta, payload := binary.LittleEndian.Uint32(b[8:]), binary.LittleEndian.Uint32(b[12:])
 	switch {
 	case meta > MaxMeta:
-		return Header{}, block.Errorf(block.Invalid, "%v frame announces %d bytes of meta, at most %d are allowed", h.Type, meta, MaxMeta)
+		return Header{}, block.Errorf(block.Invalid, "%v frame announces %d bytes of message fields, at most %d are allowed", h.Type, meta, MaxMeta)
 	case payload > MaxPayload || payload%block.Size != 0:
 		return Header{}, block.Errorf(block.Invalid, "%v frame announces %d bytes of payload, expected whole blocks and at most %d bytes",
 			h.Type, payload, MaxPayload)

@@ -55,7 +55,7 @@ func (m *Leaves) Decode(meta []byte) error {
 func (d *decoder) leaf() block.Index {
 	b := block.Index(d.u32())
 	if b%block.Index(LeafBlocks) != 0 {
-		d.fail("block %d does not begin a leaf", b)
+		d.fail("block %d is not at the start of a 2 MiB index leaf", b)
 	}
 	return b
 }
@@ -98,7 +98,7 @@ func (m *Marks) Decode(meta []byte) error {
 	m.Cut = block.LSN(d.u64())
 	n := int(d.u16())
 	if n > MaxMarks || 12*n > len(d.b) {
-		d.fail("%d leaf entries do not fit in %d bytes", n, len(d.b))
+		d.fail("message announces %d index leaves, but has only %d bytes left", n, len(d.b))
 	}
 	if d.err != nil {
 		return d.err
@@ -107,7 +107,7 @@ func (m *Marks) Decode(meta []byte) error {
 	for i := range m.Marks {
 		k := Mark{d.leaf(), block.LSN(d.u64())}
 		if i > 0 && k.Block <= m.Marks[i-1].Block || k.MaxLSN > m.Cut {
-			d.fail("leaf of block %d, settled up to %v of %v, is out of order", k.Block, k.MaxLSN, m.Cut)
+			d.fail("the index leaf at block %d is out of order, or its LSN %v is above the message's LSN %v", k.Block, k.MaxLSN, m.Cut)
 		}
 		m.Marks[i] = k
 	}
@@ -142,7 +142,7 @@ func (m *Take) Decode(meta []byte) error {
 	m.Block = block.Index(d.u32())
 	m.Count = block.Count(d.u32())
 	if n := m.Count; n == 0 || n > MaxReadBlocks || block.Count(m.Block)%LeafBlocks+n > LeafBlocks {
-		d.fail("blocks %d+%d are not within one leaf", m.Block, m.Count)
+		d.fail("the range at block %d of %d blocks is not within one 2 MiB index leaf", m.Block, m.Count)
 	}
 	return d.end()
 }
@@ -176,7 +176,7 @@ func (m *Leaf) Decode(meta []byte, typ Type, payloadLen int) error {
 	d := decoder{b: meta}
 	m.Cut, m.MaxLSN = block.LSN(d.u64()), block.LSN(d.u64())
 	if m.MaxLSN > m.Cut {
-		d.fail("leaf's highest LSN %v is above its cut %v", m.MaxLSN, m.Cut)
+		d.fail("an index leaf has changes up to LSN %v, but was copied as of the earlier LSN %v", m.MaxLSN, m.Cut)
 	}
 	return m.Data.decode(&d, typ, payloadLen)
 }

@@ -59,7 +59,7 @@ func (m *Standing) Decode(meta []byte) error {
 func (d *decoder) places(size int) int {
 	n := int(d.u16())
 	if n == 0 || n > MaxStandings || n*size > len(d.b) {
-		d.fail("%d segment references do not fit in %d bytes", n, len(d.b))
+		d.fail("message announces %d segments, but has only %d bytes left", n, len(d.b))
 		return 0
 	}
 	return n
@@ -186,7 +186,7 @@ func (m *Digest) Decode(meta []byte) error {
 		}
 	}
 	if n == 0 || n > limit {
-		d.fail("digests of %d leaves, 1 to %d are allowed", n, limit)
+		d.fail("request for the digests of %d block ranges, 1 to %d are allowed", n, limit)
 	}
 	m.Leaves = int(n)
 	return d.end()
@@ -216,7 +216,7 @@ func (m *Digests) Decode(meta []byte) error {
 	d := decoder{b: meta}
 	n := int(d.u16())
 	if n > MaxDigests || 8*n > len(d.b) {
-		d.fail("%d digests do not fit in %d bytes", n, len(d.b))
+		d.fail("message announces %d digests, but has only %d bytes left", n, len(d.b))
 	}
 	if d.err != nil {
 		return d.err

@@ -92,9 +92,9 @@ func (m *Read) Decode(meta []byte, typ Type) error {
 	case flags&^(readHome|readMending|readBare|readSince) != 0:
 		d.fail("unknown flags %#x", flags)
 	case flags&readSince != 0 && (!m.Mending || m.Since == 0 || m.Since > m.At):
-		d.fail("LSNs %v to %v identify no version to repair", m.Since, m.At)
+		d.fail("the LSN range %v to %v is invalid, or the read is not for a block repair", m.Since, m.At)
 	case m.Count == 0 || uint64(m.Block)+uint64(m.Count) > 1<<32:
-		d.fail("blocks %d+%d are out of range", m.Block, m.Count)
+		d.fail("the read at block %d of %d blocks is out of range", m.Block, m.Count)
 	case typ == TypeRead && m.Count > MaxReadBlocks:
 		d.fail("read of %d blocks, at most %d are allowed", m.Count, MaxReadBlocks)
 	}
@@ -167,7 +167,7 @@ func (m *Data) Decode(meta []byte, typ Type, payloadLen int) error {
 func (m *Data) decode(d *decoder, typ Type, payloadLen int) error {
 	runs, sums := int(d.u16()), int(d.u16())
 	if runs == 0 || runs > MaxMapRuns || 8*runs+4*sums > len(d.b) {
-		d.fail("%d runs and %d checksums do not fit in %d bytes", runs, sums, len(d.b))
+		d.fail("reply announces %d extents and %d checksums, but has only %d bytes left", runs, sums, len(d.b))
 	}
 	if d.err != nil {
 		return d.err
@@ -177,7 +177,7 @@ func (m *Data) decode(d *decoder, typ Type, payloadLen int) error {
 	for range runs {
 		count, kind := block.Count(d.u32()), d.u32()
 		if count == 0 || kind < uint32(RunData) || kind > uint32(RunHole) {
-			d.fail("invalid run of %d blocks of kind %d", count, kind)
+			d.fail("invalid extent of %d blocks of kind %d", count, kind)
 			return d.err
 		}
 		r := Run{Count: count, Kind: RunKind(kind)}
@@ -196,11 +196,11 @@ func (m *Data) decode(d *decoder, typ Type, payloadLen int) error {
 	}
 	switch {
 	case payloadLen != payload:
-		d.fail("%d checksums for %d bytes of payload", sums, payloadLen)
+		d.fail("reply has %d checksums, which does not match its %d bytes of payload", sums, payloadLen)
 	case typ != TypeRuns && data != uint64(sums):
-		d.fail("runs have %d data blocks, but there are %d checksums", data, sums)
+		d.fail("the reply's extents have %d data blocks, but there are %d checksums", data, sums)
 	case typ != typ.Plain() && sums == 0:
-		d.fail("frame announces cipher metadata, but has no blocks")
+		d.fail("frame announces nonces and tags for encrypted blocks, but has no blocks")
 	case typ == TypeRuns && sums != 0:
 		d.fail("an allocation map must have no checksums, but announces %d", sums)
 	}

@@ -82,11 +82,11 @@ func (r *Record) decode(d *decoder, payload *[]byte) {
 		return
 	}
 	if r.Prev >= r.LSN {
-		d.fail("record %v follows %v, which is not before it", r.LSN, r.Prev)
+		d.fail("record %v names %v as its predecessor, which is not a lower LSN", r.LSN, r.Prev)
 		return
 	}
 	if uint64(r.Block)+uint64(r.Count) > 1<<32 {
-		d.fail("record %v: blocks %d+%d are out of range", r.LSN, r.Block, r.Count)
+		d.fail("record %v: the change at block %d of %d blocks is out of range", r.LSN, r.Block, r.Count)
 		return
 	}
 	switch r.Type {

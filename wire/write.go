@@ -70,7 +70,7 @@ func (m *Write) Decode(meta, payload []byte) error {
 		d.fail("%d records in one frame, at most %d are allowed", n, MaxRecords)
 	}
 	if d.err == nil && n*recordSize > len(d.b) {
-		d.fail("%d records announced, %d bytes are left", n, len(d.b))
+		d.fail("frame announces %d records, but has only %d bytes left", n, len(d.b))
 	}
 	if d.err != nil {
 		return d.err
@@ -149,7 +149,7 @@ func (m *Mend) Decode(meta []byte, typ Type, payloadLen int) error {
 	m.Count = block.Count(d.u32())
 	if d.err == nil && (m.Count == 0 || m.Count > block.MaxRecordBlocks || int(m.Count)*block.Size != payloadLen ||
 		uint64(m.Block)+uint64(m.Count) > 1<<32) {
-		d.fail("%d blocks at %d with %d bytes of payload", m.Count, m.Block, payloadLen)
+		d.fail("invalid range of %d blocks at block %d, or it does not match the %d bytes of payload", m.Count, m.Block, payloadLen)
 	}
 	if d.err == nil {
 		m.Sums, m.Seals = d.sums(m.Sums[:0], int(m.Count)), m.Seals[:0]
@@ -159,7 +159,7 @@ func (m *Mend) Decode(meta []byte, typ Type, payloadLen int) error {
 	}
 	if m.At = 0; d.err == nil && len(d.b) > 0 {
 		if m.At = block.LSN(d.u64()); d.err == nil && m.At == 0 {
-			d.fail("the read point is zero")
+			d.fail("the LSN to read at must not be zero")
 		}
 	}
 	return d.end()

@@ -273,7 +273,7 @@ func parseIndex(data []byte) (Index, error) {
 			return Index(a.Uint32()), nil
 		}
 	}
-	return 0, errors.Join(a.Err(), block.Errorf(block.Invalid, "no index in a message of the nbd driver"))
+	return 0, errors.Join(a.Err(), block.Errorf(block.Invalid, "a message from the nbd driver has no device index"))
 }
 
 // kernelError wraps an error from the kernel, and assigns it a kind.

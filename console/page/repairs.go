@@ -134,7 +134,7 @@ func (k *view) rebuildSchedule(gone []disk) string {
 		case s.Value == 0:
 			return "They will not be rebuilt automatically: the setting repair-after is off."
 		default:
-			return "They will be rebuilt on other nodes once theirs has been unusable for " +
+			return "They will be rebuilt on other nodes once their node has been unusable for " +
 				formatDuration(time.Duration(s.Value)*time.Second) + " (setting repair-after)."
 		}
 	}

@@ -46,7 +46,7 @@ func (f *Fake) Elapsed() time.Duration {
 // Suspend simulates suspending the machine for d: Elapsed advances, but Now and the timers do not.
 func (f *Fake) Suspend(d time.Duration) {
 	if d < 0 {
-		panic("clock: a clock never goes back")
+		panic("clock: cannot move a fake clock backwards")
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -69,7 +69,7 @@ func (f *Fake) After(d time.Duration) <-chan time.Time { return f.NewTimer(d).C(
 // become due.
 func (f *Fake) Advance(d time.Duration) {
 	if d < 0 {
-		panic("clock: a clock never goes back")
+		panic("clock: cannot move a fake clock backwards")
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

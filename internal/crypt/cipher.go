@@ -20,7 +20,7 @@ type Cipher struct {
 // keys. Error kind: Invalid.
 func New(volume block.VolumeID, keys ...block.DataKey) (*Cipher, error) {
 	if volume.IsZero() || len(keys) == 0 {
-		return nil, block.Errorf(block.Invalid, "volume %v has no data key", volume)
+		return nil, block.Errorf(block.Invalid, "volume %v has no data encryption key", volume)
 	}
 	c := &Cipher{volume: volume, newest: keys[len(keys)-1].Number}
 	for _, k := range keys {
@@ -103,7 +103,7 @@ func (c *Cipher) Seal(r *Scratch, next Nonces, pg block.PGIndex, first block.Ind
 func (c *Cipher) Open(r *Scratch, pg block.PGIndex, first block.Index, blocks []byte, metas []block.CipherMeta) (int, error) {
 	n := len(blocks) / block.Size
 	if len(metas) != n {
-		return 0, block.Errorf(block.Corrupt, "%d encrypted blocks came with cipher metadata for %d", n, len(metas))
+		return 0, block.Errorf(block.Corrupt, "received %d encrypted blocks, but nonces and authentication tags for %d blocks", n, len(metas))
 	}
 	for i := range metas {
 		meta, b := &metas[i], first+block.Index(i)
@@ -167,7 +167,7 @@ func (s *Nonces) check(n int) error {
 	case s.Epoch == 0 || s.Epoch > block.MaxVolumeEpoch || s.Draw > MaxDraw:
 		return block.Errorf(block.Invalid, "cannot create nonces: epoch %d or random value %d is out of range", s.Epoch, s.Draw)
 	case s.Next > MaxCount || Count(n) > MaxCount-s.Next:
-		return block.Errorf(block.Closed, "all nonces of epoch %d are used; the volume must be reopened", s.Epoch)
+		return block.Errorf(block.Closed, "all encryption nonces of volume epoch %d are used; the volume must be reopened", s.Epoch)
 	}
 	return nil
 }

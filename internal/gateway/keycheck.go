@@ -80,7 +80,7 @@ func (k *keyCheck) step(ctx context.Context) {
 	if before := k.failed.Swap(failed); failed == nil {
 		k.due = now.Add(keyCheckEvery)
 	} else if before == nil {
-		k.keys.log.Warn("encrypted volumes would not open after a restart", "volumes", failed.Names, "err", failed.Detail)
+		k.keys.log.Warn("cannot unwrap the keys of some volumes, so they would not open after a restart", "volumes", failed.Names, "err", failed.Detail)
 	}
 }
 

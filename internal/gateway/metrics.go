@@ -25,21 +25,21 @@ var (
 	volumeHedged   = metrics.NewCounter("volume_hedged_reads_total", "Reads repeated on a second copy because the first was slow.", "volume")
 	volumeCorrupt  = metrics.NewCounter("volume_corrupt_reads_total", "Reads that found a damaged block and were retried on another copy.", "volume")
 	volumeRepaired = metrics.NewCounter("volume_mended_blocks_total", "Blocks sent to a damaged copy to repair it.", "volume")
-	volumePending  = metrics.NewGauge("volume_pending_bytes", "Bytes of operations that have been admitted but have not completed.", "volume")
-	volumeEpoch    = metrics.NewGauge("volume_epoch", "The volume epoch in which this gateway writes.", "volume")
+	volumePending  = metrics.NewGauge("volume_pending_bytes", "Bytes of client requests that are in flight.", "volume")
+	volumeEpoch    = metrics.NewGauge("volume_epoch", "This gateway's fencing epoch for the volume; it increases each time the volume is opened.", "volume")
 	volumeSize     = metrics.NewGauge("volume_size_bytes", "The volume's size.", "volume")
-	volumePhases   = metrics.NewGauge("volume_groups", "Placed protection groups by phase: idle, fencing, opening, open.", "volume", "phase")
+	volumePhases   = metrics.NewGauge("volume_groups", "Protection groups that have been written to, by phase: idle, fencing, opening, open.", "volume", "phase")
 	volumeHeld     = metrics.NewGauge("volume_groups_held", "Open protection groups whose writes are blocked because they have no write quorum.", "volume")
 	volumeStates   = metrics.NewGauge("volume_segments",
 		"Segments by state: unreachable, joining, streaming, lagging, catching-up, refusing, full.", "volume", "state")
-	volumeMaxLag   = metrics.NewGauge("volume_lag_max_bytes", "The largest number of issued bytes that any one segment has not acknowledged.", "volume")
+	volumeMaxLag   = metrics.NewGauge("volume_lag_max_bytes", "Bytes of writes that the slowest copy has not acknowledged.", "volume")
 	volumeRequests = metrics.NewHistogram("volume_request_seconds", "Latency of client requests, by op: read, write.", "volume", "op")
 	volumeBytes    = metrics.NewCounter("volume_bytes_total", "Bytes that clients read and wrote since the volume was opened, by op: read, write.", "volume", "op")
 	segmentLag     = metrics.NewGauge("quorum_lag_bytes",
-		"Bytes of records that a segment has not acknowledged; only the first 512 groups of a gateway.", "volume", "pg", "segment", "node")
+		"Bytes of writes that a segment (one copy of a group) has not acknowledged; only the first 512 groups of a gateway.", "volume", "pg", "segment", "node")
 	segmentRecords = metrics.NewGauge("quorum_lag_records",
-		"Records that a segment has not acknowledged; only the first 512 groups of a gateway.", "volume", "pg", "segment", "node")
-	segmentState = metrics.NewGauge("quorum_segment_state", "0 unreachable, 1 joining, 2 streaming, 3 lagging, 4 catching up, 5 refusing, 6 full; "+
+		"Write records that a segment (one copy of a group) has not acknowledged; only the first 512 groups of a gateway.", "volume", "pg", "segment", "node")
+	segmentState = metrics.NewGauge("quorum_segment_state", "State: 0 unreachable, 1 joining, 2 streaming, 3 lagging, 4 catching up, 5 refusing, 6 full; "+
 		"only the first 512 groups of a gateway.", "volume", "pg", "segment", "node")
 )
 
@@ -133,7 +133,7 @@ func registerMetrics(m metrics.Registry, g *Gateway) {
 		}
 	}
 	m.Gauge("volumes_open", "Volumes open in this gateway.", sum(func(*volume.Volume) float64 { return 1 }))
-	m.Gauge("segments_unhealthy", "Segments of open volumes that are not streaming and complete.",
+	m.Gauge("segments_unhealthy", "Segments (copies) of open volumes that are not up to date or not receiving writes.",
 		sum(func(v *volume.Volume) float64 { return float64(len(v.Unhealthy())) }))
 	m.Gauge("nbd_connections", "Open connections, including those still in the handshake.", func() float64 { return float64(g.server.Stats().Conns) })
 	m.Gauge("nbd_handshakes", "Connections that are still in the handshake.", func() float64 { return float64(g.server.Stats().Handshakes) })
@@ -149,7 +149,7 @@ var (
 	backupBehind  = metrics.NewGauge("backup_groups_behind",
 		"Protection groups that the backup has not caught up with. There are no new restore points until it has.", "volume")
 	backupStored  = metrics.NewCounter("backup_stored_bytes_total", "Bytes uploaded to the backup store since the volume was opened.", "volume")
-	backupPacks   = metrics.NewCounter("backup_packs_total", "Packs uploaded to the backup store since the volume was opened.", "volume")
+	backupPacks   = metrics.NewCounter("backup_packs_total", "Data objects (packs) uploaded to the backup store since the volume was opened.", "volume")
 	backupFailing = metrics.NewGauge("backup_store_failing", "1 while requests to the backup store fail or time out; the gateway logs the reason.", "volume")
 )
 

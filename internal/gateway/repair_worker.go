@@ -78,7 +78,7 @@ func (w *RepairWorker) Fence(id block.VolumeID, node block.NodeID) {
 	w.tasks.Go(func() {
 		err := w.run(volume.Fence, id, node, "fences the previous gateway, serves no clients")
 		if err != nil && !errors.Is(err, block.Fenced) && !errors.Is(err, block.Held) && w.ctx.Err() == nil {
-			w.log.Warn("cannot fence the gateway of a volume; the metadata service will try again", "volume", id, "err", err)
+			w.log.Warn("cannot fence the previous gateway of a volume; the metadata service will try again", "volume", id, "err", err)
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()

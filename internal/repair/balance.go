@@ -97,7 +97,7 @@ func (r *round) rebalance() {
 	case r.rules.MovesPaused:
 		b.Why = movesPaused
 	case slices.ContainsFunc(r.plan.Findings, first):
-		b.Why = "rebuilds, drains and moves off full disks go first"
+		b.Why = "waiting for rebuilds, drains and moves off full disks, which have priority"
 	default:
 		var most, least map[block.Zone]float64
 		s := r.runMover(mover{

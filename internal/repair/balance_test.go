@@ -117,7 +117,7 @@ func TestH14SafetyFirst(t *testing.T) {
 	waits("paused")
 	c.rules.MovesPaused = false
 	c.drain("a1")
-	waits("go first")
+	waits("have priority")
 	c.ok(&pb.Command{Body: &pb.Command_SetNodeState{SetNodeState: &pb.SetNodeState{Node: "a1", State: pb.NodeState_NODE_STATE_ACTIVE}}})
 	for g := range block.PGIndex(30) {
 		c.lacking[g] = metadata.Lack{Membership: 1, Copies: 1 << (g % 6)}

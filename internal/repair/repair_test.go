@@ -452,7 +452,7 @@ func TestOldGatewayIsNamed(t *testing.T) {
 	c.drain("a1")
 	c.old = true
 	c.rebalance(5)
-	if p := c.plan(); p.Orders() > 0 || !strings.Contains(p.Findings[0].Why, "copies of volume v") || !strings.Contains(p.Findings[0].Why, "older version") || strings.Contains(p.Balance.Why, "go first") {
+	if p := c.plan(); p.Orders() > 0 || !strings.Contains(p.Findings[0].Why, "copies of volume v") || !strings.Contains(p.Findings[0].Why, "older version") || strings.Contains(p.Balance.Why, "have priority") {
 		t.Errorf("a1 is drained, and %+v", p)
 	}
 }

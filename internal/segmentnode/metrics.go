@@ -19,9 +19,9 @@ type logMetrics struct {
 // NewLogMetrics returns an observer that records the flushes of a log in m.
 func NewLogMetrics(m metrics.Registry) logstore.Observer {
 	return &logMetrics{
-		took:    m.Histogram("log_flush_seconds", "Time from writing a batch to the end of its fdatasync.", metrics.LatencyBuckets),
+		took:    m.Histogram("log_flush_seconds", "Time from writing a batch of log records to the end of its fdatasync.", metrics.LatencyBuckets),
 		records: m.Histogram("log_batch_records", "Records in a batch.", metrics.RecordBuckets),
-		bytes:   m.Histogram("log_batch_bytes", "Bytes of a batch, headers included.", metrics.ByteBuckets),
+		bytes:   m.Histogram("log_batch_bytes", "Size of a batch of log records in bytes, headers included.", metrics.ByteBuckets),
 	}
 }
 
@@ -46,7 +46,7 @@ func RegisterMetrics(m metrics.Registry, s *segmentd.Server) {
 	m.Gauge("log_failed", "1 if the disk has failed, so that the log accepts no more writes.", func() float64 { return metrics.Bool(s.Failed() != nil) })
 	m.Gauge("segment_connections", "Gateways and peers that are connected.", func() float64 { return float64(s.Conns()) })
 	n := s.Counters()
-	m.Counter("reads_total", "Reads served, or refused by the log.", func() float64 { return float64(n.Reads.Load()) })
+	m.Counter("reads_total", "Read requests that were served, or that the log store refused.", func() float64 { return float64(n.Reads.Load()) })
 	m.Counter("refused_total", "Requests that were refused.", func() float64 { return float64(n.Refused.Load()) })
 	m.Counter("mended_blocks_total", "Damaged blocks that were repaired.", func() float64 { return float64(n.Mended.Load()) })
 	m.Counter("caught_up_bytes_total", "Bytes of log records fetched from peers to catch up.", func() float64 { return float64(n.CaughtUpBytes.Load()) })
@@ -97,13 +97,13 @@ var logStatsMetrics = []snapshotMetric[logstore.Stats]{
 		func(st *logstore.Stats) float64 { return float64(st.ColdBytes) }),
 	logCounter("log_checkpoint_bytes_total", "Bytes written to checkpoints.", func(st *logstore.Stats) float64 { return float64(st.CheckpointBytes) }),
 	logCounter("log_zeroed_bytes_total", "Bytes of zeros written to preallocate log files.", func(st *logstore.Stats) float64 { return float64(st.ZeroedBytes) }),
-	logCounter("log_cleaned_bytes_total", "Total size of the log files that cleaning has emptied.",
+	logCounter("log_cleaned_bytes_total", "Total size of the log files that garbage collection has emptied.",
 		func(st *logstore.Stats) float64 { return float64(st.CleanedBytes) }),
 	logCounter("log_recycled_files_total", "Log files that were emptied, and then reused or removed.",
 		func(st *logstore.Stats) float64 { return float64(st.Recycled) }),
 	logCounter("log_stalls_total", "Flushes that took 100 ms or longer.", func(st *logstore.Stats) float64 { return float64(st.Stalls) }),
 	logGauge("log_longest_flush_seconds", "The longest flush since the daemon started.", func(st *logstore.Stats) float64 { return st.LongestFlush.Seconds() }),
-	logGauge("log_bytes", "Bytes of all log files and spares, at their full lengths.", func(st *logstore.Stats) float64 { return float64(st.Size) }),
+	logGauge("log_bytes", "Disk space of all log files, including preallocated and unused space.", func(st *logstore.Stats) float64 { return float64(st.Size) }),
 	logGauge("log_files", "Log files.", func(st *logstore.Stats) float64 { return float64(st.Files) }),
 	logGauge("log_spare_files", "Emptied log files that are waiting to be reused.", func(st *logstore.Stats) float64 { return float64(st.Spares) }),
 	logGauge("log_damages", "Damaged locations found in the log since the daemon started, whether repaired or not.",
@@ -128,11 +128,11 @@ func reportCounter(name, help string, of func(*segmentd.Report) float64) snapsho
 var reportMetrics = []snapshotMetric[segmentd.Report]{
 	reportGauge("capacity_bytes", "Disk space that this daemon may use.", func(r *segmentd.Report) float64 { return float64(r.Capacity) }),
 	reportGauge("live_bytes", "Bytes of live blocks, which can still be read.", func(r *segmentd.Report) float64 { return float64(r.Space.Live) }),
-	reportGauge("dead_bytes", "Bytes of obsolete data and headers, which cleaning can reclaim.",
+	reportGauge("dead_bytes", "Bytes of obsolete data and headers, which garbage collection can reclaim.",
 		func(r *segmentd.Report) float64 { return float64(r.Space.Dead) }),
-	reportGauge("reserved_bytes", "Space reserved for cleaning and for records without payload.",
+	reportGauge("reserved_bytes", "Space reserved for garbage collection and for records without data, such as trims.",
 		func(r *segmentd.Report) float64 { return float64(r.Space.Reserved) }),
-	reportGauge("free_bytes", "Space that can be written without cleaning first.", func(r *segmentd.Report) float64 { return float64(r.Space.Free) }),
+	reportGauge("free_bytes", "Space that can be written without garbage collection.", func(r *segmentd.Report) float64 { return float64(r.Space.Free) }),
 	reportGauge("space_level", "How full the disk is: 0 normal, 1 accepts no new segments, 2 nearly full, 3 full and refusing writes.",
 		func(r *segmentd.Report) float64 { return float64(r.Space.Level) }),
 	reportGauge("index_blocks", "Data blocks in the in-memory index.", func(r *segmentd.Report) float64 { return float64(r.IndexBlocks) }),

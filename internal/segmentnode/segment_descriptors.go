@@ -67,7 +67,7 @@ func (k *volumeCache) forget(grown []block.VolumeID) {
 // Card returns the current segment descriptor for a group.
 func (r *Registry) Card(ctx context.Context, v block.VolumeID, pg block.PGIndex) (segment.Card, error) {
 	if supported, err := r.descriptorsSupported(ctx); err != nil || !supported {
-		return segment.Card{}, block.Wrap(block.Unavailable, err, "segment descriptors require cluster version %d", metadata.CardLevel)
+		return segment.Card{}, block.Wrap(block.Unavailable, err, "storing volume metadata with each segment requires cluster version %d", metadata.CardLevel)
 	}
 	cfg, err := r.Client.PG(ctx, v.String(), 0, pg)
 	if err != nil {

@@ -28,9 +28,9 @@ type Party struct {
 func Check(holder, asker Party, volume, name string) error {
 	switch {
 	case holder.Certificate != "" && (holder.Certificate != asker.Certificate || holder.Role != asker.Role):
-		return block.Errorf(block.Held, "a client with another certificate has volume %s under the name %s: choose another name", volume, name)
+		return block.Errorf(block.Held, "a client with another certificate is using volume %s under the client name %s: choose another name", volume, name)
 	case holder.Writes && !asker.Writes:
-		return block.Errorf(block.Held, "a client with write access has volume %s under the name %s, and a read-only client cannot displace it: "+
+		return block.Errorf(block.Held, "a client with write access is using volume %s under the client name %s, and a read-only client cannot displace it: "+
 			"choose another name", volume, name)
 	}
 	return nil

@@ -295,6 +295,6 @@ func (p *Pool) drop(f *pooled) File {
 		return nil
 	}
 	file := p.takeLocked(f)
-	invariant.That(file != nil, "a pooled file is closed only while it is not being read")
+	invariant.That(file != nil, "a pooled file was closed while it was being read")
 	return file
 }

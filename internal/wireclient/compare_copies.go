@@ -224,7 +224,7 @@ func (p *Conn) digests(m wire.Digest) ([]wire.LeafDigest, error) {
 		return nil, err
 	}
 	if len(out.Digests) != m.Leaves {
-		return nil, block.Errorf(block.Invalid, "received %d digests for %d leaves", len(out.Digests), m.Leaves)
+		return nil, block.Errorf(block.Invalid, "received %d digests, but requested those of %d block ranges", len(out.Digests), m.Leaves)
 	}
 	return out.Digests, nil
 }

@@ -126,7 +126,7 @@ func (p *Conn) Stands(n int) ([]wire.Stand, error) {
 		return nil, err
 	}
 	if len(m.Stands) != n {
-		return nil, block.Errorf(block.Invalid, "received %d positions for %d segments", len(m.Stands), n)
+		return nil, block.Errorf(block.Invalid, "received %d log positions, but requested those of %d segments", len(m.Stands), n)
 	}
 	return m.Stands, nil
 }

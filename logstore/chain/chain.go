@@ -88,9 +88,9 @@ func (c *Chain[T]) Head() block.LSN { return max(c.head, c.floor) }
 func (c *Chain[T]) Readable(l block.LSN) error {
 	switch {
 	case l > c.SCL():
-		return block.Errorf(block.Behind, "complete up to %v, not up to %v", c.SCL(), l)
+		return block.Errorf(block.Behind, "the segment has all records only up to LSN %v, not up to %v", c.SCL(), l)
 	case l < c.floor:
-		return block.Errorf(block.Stale, "the read floor is %v, so %v can no longer be read", c.floor, l)
+		return block.Errorf(block.Stale, "versions older than LSN %v were discarded, so LSN %v can no longer be read", c.floor, l)
 	}
 	return nil
 }

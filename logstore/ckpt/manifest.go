@@ -125,11 +125,11 @@ func DecodeManifest(p []byte) (*Manifest, error) {
 	le := binary.LittleEndian
 	pages := int(le.Uint32(p[32:]))
 	if pages == 0 || pages > len(p)/format.PageSize {
-		return nil, block.Errorf(block.Corrupt, "manifest of %d pages in a file of %d", pages, len(p)/format.PageSize)
+		return nil, block.Errorf(block.Corrupt, "checkpoint manifest claims %d pages, but its file has %d pages", pages, len(p)/format.PageSize)
 	}
 	p = p[:pages*format.PageSize]
 	if want, got := block.Sum(le.Uint32(p[12:])), format.SumWithout(p, 12); want != got {
-		return nil, block.Errorf(block.Corrupt, "manifest has checksum %08x instead of %08x", uint32(got), uint32(want))
+		return nil, block.Errorf(block.Corrupt, "checkpoint manifest has checksum %08x instead of %08x", uint32(got), uint32(want))
 	}
 	v := le.Uint32(p[8:])
 	if v == 0 || v > Version {
@@ -140,7 +140,7 @@ func DecodeManifest(p []byte) (*Manifest, error) {
 	m := &Manifest{Version: v}
 	m.decode(&r)
 	if r.bad || !format.AllZero(r.p) {
-		return nil, block.Errorf(block.Corrupt, "manifest has contents that are invalid in format %d", Version)
+		return nil, block.Errorf(block.Corrupt, "checkpoint manifest has contents that are invalid in format %d", Version)
 	}
 	return m, nil
 }

@@ -41,13 +41,13 @@ type rule struct {
 // be torn. Anything that follows a batch proves that it was complete: a later frame, the start of
 // the next frame, or a next file.
 var rules = [...]rule{
-	{"A: the file ends where its successor says", func(e Ending) bool { return e.Sealed && e.AtEnd }, EndOfFile},
-	{"B: sealed, and later frames prove that some are missing", func(e Ending) bool { return e.Sealed && !e.AtEnd && e.Later }, DamagedGap},
-	{"C: sealed, its end is missing", func(e Ending) bool { return e.Sealed && !e.AtEnd && !e.Later }, DamagedTail},
-	{"D: later frames prove that some are missing", func(e Ending) bool { return !e.Sealed && e.Later }, DamagedGap},
-	{"E: a batch was begun, which proves the one before", func(e Ending) bool { return !e.Sealed && !e.Later && e.Begun }, TornHere},
-	{"F: nothing was begun, the last batch is whole", func(e Ending) bool { return !e.Sealed && !e.Later && !e.Begun && e.Whole }, EndOfLog},
-	{"G: nothing proves the last batch, and it is not whole", func(e Ending) bool { return !e.Sealed && !e.Later && !e.Begun && !e.Whole }, TornLast},
+	{"A: the file ends at the length that the next file records", func(e Ending) bool { return e.Sealed && e.AtEnd }, EndOfFile},
+	{"B: a closed file has a gap, with valid batches after it", func(e Ending) bool { return e.Sealed && !e.AtEnd && e.Later }, DamagedGap},
+	{"C: a closed file is shorter than its recorded length", func(e Ending) bool { return e.Sealed && !e.AtEnd && !e.Later }, DamagedTail},
+	{"D: the newest file has a gap, with valid batches after it", func(e Ending) bool { return !e.Sealed && e.Later }, DamagedGap},
+	{"E: a torn batch follows, so the one before was durable", func(e Ending) bool { return !e.Sealed && !e.Later && e.Begun }, TornHere},
+	{"F: the last batch is intact, and nothing follows it", func(e Ending) bool { return !e.Sealed && !e.Later && !e.Begun && e.Whole }, EndOfLog},
+	{"G: the last batch is torn, and nothing follows it", func(e Ending) bool { return !e.Sealed && !e.Later && !e.Begun && !e.Whole }, TornLast},
 }
 
 // Decide returns the verdict of the rule that matches e.

@@ -93,7 +93,7 @@ func DecodeFileHeader(p []byte) (h FileHeader, err error) {
 		return h, block.Errorf(block.Corrupt, "not a log file: bad magic number")
 	}
 	if want, got := block.Sum(le.Uint32(p[12:])), SumWithout(p, 12); want != got {
-		return h, block.Errorf(block.Corrupt, "header has checksum %08x instead of %08x", uint32(got), uint32(want))
+		return h, block.Errorf(block.Corrupt, "log file header has checksum %08x instead of %08x", uint32(got), uint32(want))
 	}
 	if v := le.Uint32(p[8:]); v == 0 || v > Version {
 		return h, block.Errorf(block.Version, "log format %d is newer than format %d, the newest that this build supports; run a newer build", v, Version)
@@ -109,10 +109,10 @@ func DecodeFileHeader(p []byte) (h FileHeader, err error) {
 	h.Pages = PageNo(le.Uint32(p[64:]))
 	h.prevFooter = PageNo(le.Uint32(p[68:]))
 	if h.Kind != Hot && h.Kind != Cold || !AllZero(p[37:40]) || !AllZero(p[72:]) {
-		return h, block.Errorf(block.Corrupt, "header of file %d has contents that are invalid in format %d", h.Seq, Version)
+		return h, block.Errorf(block.Corrupt, "header of log file %d has contents that are invalid in format %d", h.Seq, Version)
 	}
 	if h.Seq == 0 || h.PrevSeq >= h.Seq || h.Pages < HeaderCopies || h.Pages.Bytes() > MaxFileSize {
-		return h, block.Errorf(block.Corrupt, "header of file %d is invalid: predecessor %d, %d pages", h.Seq, h.PrevSeq, h.Pages)
+		return h, block.Errorf(block.Corrupt, "header of log file %d is invalid: its previous file is %d, and its length is %d pages", h.Seq, h.PrevSeq, h.Pages)
 	}
 	return h, nil
 }

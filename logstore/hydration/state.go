@@ -216,7 +216,7 @@ func (s *State) End(x Index, m Mark) {
 	}
 	*s = State{Round: s.Round, First: max(s.First, m.LSN), Solid: max(s.Solid, s.High)}
 	jumped := x.Jump(m.LSN)
-	invariant.That(jumped, "a hydration's cut is not below the frozen floor")
+	invariant.That(jumped, "blocks were copied from a peer as of an LSN below the segment's oldest readable one")
 }
 
 // MayCopy returns nil if blocks that were copied from a peer as of the LSN cut may be logged. Error
@@ -224,11 +224,11 @@ func (s *State) End(x Index, m Mark) {
 func (s *State) MayCopy(floor, cut block.LSN) error {
 	switch {
 	case !s.On:
-		return block.Errorf(block.Invalid, "the segment is not being hydrated")
+		return block.Errorf(block.Invalid, "the segment is not being rebuilt from its peers")
 	case len(s.Filled) >= MaxFilling:
-		return block.Errorf(block.Invalid, "%d index leaves are partly copied; finish some first", MaxFilling)
+		return block.Errorf(block.Invalid, "%d block ranges (index leaves) are partly copied from peers; finish some first", MaxFilling)
 	case cut < floor:
-		return block.Errorf(block.Invalid, "blocks copied as of %v are older than the floor, %v", cut, floor)
+		return block.Errorf(block.Invalid, "blocks copied from a peer as of LSN %v are older than the oldest readable LSN, %v", cut, floor)
 	}
 	return nil
 }
@@ -238,9 +238,9 @@ func (s *State) MayCopy(floor, cut block.LSN) error {
 func (s *State) MayEnd(floor, cut block.LSN) error {
 	switch {
 	case !s.On || cut < floor:
-		return block.Errorf(block.Invalid, "the chain (hydrating: %v, floor %v) cannot resume at %v", s.On, floor, cut)
+		return block.Errorf(block.Invalid, "the segment (rebuilding: %v, oldest readable LSN %v) cannot finish a rebuild at LSN %v", s.On, floor, cut)
 	case len(s.Filled) > 0:
-		return block.Errorf(block.Unavailable, "%d index leaves are only partly copied", len(s.Filled))
+		return block.Errorf(block.Unavailable, "cannot finish the rebuild: %d block ranges (index leaves) are only partly copied", len(s.Filled))
 	}
 	return nil
 }
@@ -258,9 +258,9 @@ func (s *State) Newest(floor block.LSN) block.LSN { return max(s.Lowest(floor), 
 func (s *State) Readable(l block.LSN) error {
 	switch {
 	case s.On:
-		return block.Errorf(block.Unavailable, "still copying its data from peers, so %v cannot be read yet", l)
+		return block.Errorf(block.Unavailable, "still copying its data from peers, so LSN %v cannot be read yet", l)
 	case l < s.Solid:
-		return block.Errorf(block.Stale, "its data was copied from peers as of %v, so %v cannot be read", s.Solid, l)
+		return block.Errorf(block.Stale, "its data was copied from peers as of LSN %v, so LSN %v cannot be read", s.Solid, l)
 	}
 	return nil
 }
@@ -269,7 +269,7 @@ func (s *State) Readable(l block.LSN) error {
 // that peers may copy them. Error kind: Unavailable.
 func (s *State) Gives(floor block.LSN) error {
 	if s.On || floor < s.Solid {
-		return block.Errorf(block.Unavailable, "still copying its data from peers, so it cannot serve index leaves")
+		return block.Errorf(block.Unavailable, "still copying its data from peers, so it cannot supply blocks to another copy")
 	}
 	return nil
 }
@@ -280,9 +280,9 @@ func (s *State) Gives(floor block.LSN) error {
 func (s *State) Tells(after block.LSN) error {
 	switch {
 	case s.On:
-		return block.Errorf(block.Unavailable, "still copying its data from peers, so it cannot serve records")
+		return block.Errorf(block.Unavailable, "still copying its data from peers, so it cannot supply log records to another copy")
 	case after < s.First:
-		return block.Errorf(block.NotFound, "its data was copied from peers as of %v, so it has no earlier records", s.First)
+		return block.Errorf(block.NotFound, "its data was copied from peers as of LSN %v, so it has no earlier records", s.First)
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func (x *Index) Leave(e chain.Entry[Version]) {
 	for i := range int(v.Count) {
 		n := x.Recent.Pop(v.Block + block.Index(i))
 		if n.LSN != e.LSN {
-			invariant.Violated("version %v leaves block %d instead of %v", n.LSN, v.Block+block.Index(i), e.LSN)
+			invariant.Violated("removed version %v of block %d from the index, but expected version %v", n.LSN, v.Block+block.Index(i), e.LSN)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func (x *Index) settleBlocks(e chain.Entry[Version]) {
 		b := v.Block + block.Index(i)
 		n := x.Recent.Shift(b)
 		if n.LSN != e.LSN {
-			invariant.Violated("version %v settles block %d instead of %v", n.LSN, b, e.LSN)
+			invariant.Violated("made version %v of block %d permanent, but expected version %v", n.LSN, b, e.LSN)
 		}
 		if n.Place.Kind().HasData() {
 			x.Settled.Set(b, n.Place, n.Sum, e.LSN)

@@ -175,7 +175,7 @@ func incompleteCopies(n metadata.Node) (all []metadata.Problem) {
 	u := n.Unsure
 	if u.Doubted > 0 {
 		all = append(all, nodeProblem(metadata.ProblemCopiesStale, n.ID,
-			countCopies(u.Doubted, "is", "are")+" stale: its data directory, or part of its log, was older than the cluster had last seen it",
+			countCopies(u.Doubted, "is", "are")+" stale: its data directory, or part of its log, was rolled back to an earlier state",
 			"wait: stale copies do not count toward quorums until they have caught up"))
 	}
 	if u.Lacking > 0 {

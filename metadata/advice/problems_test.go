@@ -107,7 +107,7 @@ func TestProblems(t *testing.T) {
 			st.Volumes[0].Counters = map[string]uint64{metadata.CounterKeys: 3, metadata.CounterKeysRefused: 4}
 		}, false, []string{"volume v: its gateway cannot unwrap its newest keys"}},
 		"a gateway that was asked, and has no keys": {func(st *metadata.Status) { st.Volumes[0].Keyless = "g2" }, false,
-			[]string{"volume v: gateway g2 was asked for it, but has none of its keys: clients cannot use it there"}},
+			[]string{"volume v: gateway g2 was asked to open it, but has none of its keys: clients cannot use it there"}},
 		"a gateway that has the newest keys": {func(st *metadata.Status) {
 			st.Volumes[0].Counters = map[string]uint64{metadata.CounterKeys: 4}
 		}, false, nil},

@@ -316,7 +316,7 @@ func keyProblems(vs metadata.VolumeStatus) (all []metadata.Problem) {
 	}
 	if vs.Keyless != "" {
 		p := volumeProblem(metadata.ProblemVolumeNoKey, v.Name,
-			fmt.Sprintf("gateway %s was asked for it, but has none of its keys: clients cannot use it there", vs.Keyless), giveKey(vs.Keyless))
+			fmt.Sprintf("gateway %s was asked to open it, but has none of its keys: clients cannot use it there", vs.Keyless), giveKey(vs.Keyless))
 		p.Aside = v.Leased // another gateway serves it
 		all = append(all, p)
 	}

@@ -20,7 +20,7 @@ var (
 	// BackupVerify is off by default, because reading a store can cost more than keeping it.
 	BackupVerify = orOff(add("backup-verify", OrOff, 0, minute, 3650*day, "how often all data in the backup is read back"))
 
-	KeepSeconds = retention("s", add("keep-seconds", Seconds, 7*day, minute, 3650*day, "how long the backup keeps every second"))
+	KeepSeconds = retention("s", add("keep-seconds", Seconds, 7*day, minute, 3650*day, "how long the backup keeps every restore point"))
 	KeepDays    = retention("d", add("keep-days", Seconds, 30*day, 0, 3650*day, "how long the backup keeps the end of each day"))
 	KeepWeeks   = retention("w", add("keep-weeks", Seconds, 90*day, 0, 3650*day, "how long the backup keeps the end of each week"))
 	KeepDeleted = retention("", add("keep-deleted", Seconds, 7*day, 0, 365*day, "how long a deleted volume can be undeleted"))

@@ -16,7 +16,7 @@ func (v *Volume) noteAttached(c *pb.NoteAttachedRequest, version uint32) error {
 		return err
 	}
 	if n := len(c.GetAttached()); n > metadata.MaxAttached {
-		return block.Errorf(block.Invalid, "volume %s: %d clients may reconnect, more than %d", v.name, n, metadata.MaxAttached)
+		return block.Errorf(block.Invalid, "volume %s: %d clients are listed as allowed to reconnect, more than the limit of %d", v.name, n, metadata.MaxAttached)
 	}
 	all := metadata.AttachedFromPB(c.GetAttached())
 	if version < RevocationLevel {

@@ -51,7 +51,7 @@ func (s *State) Apply(i Index, entry []byte) Result {
 	}
 	c := &pb.Command{}
 	if err := proto.Unmarshal(entry, c); err != nil {
-		return Result{Err: block.Wrap(block.Corrupt, err, "metadata command %d of %d bytes", i, len(entry))}
+		return Result{Err: block.Wrap(block.Corrupt, err, "decoding metadata command %d of %d bytes", i, len(entry))}
 	}
 	if c.GetVersion() == 0 {
 		return Result{Err: block.Errorf(block.Corrupt, "metadata command %d has no version", i)}

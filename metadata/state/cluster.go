@@ -107,7 +107,7 @@ func CheckMember(m metadata.Member) error {
 		return err
 	}
 	if m.Instance == (metadata.Instance{}) {
-		return block.Errorf(block.Invalid, "member %s has no instance", m.ID)
+		return block.Errorf(block.Invalid, "member %s has no instance id, which identifies its data directory", m.ID)
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func (s *State) Gateways() []metadata.Gateway { return slices.Clone(s.gateways) 
 
 func (s *State) setGateways(c *pb.SetGateways) error {
 	if n := len(c.GetGateways()); n > metadata.MaxGateways {
-		return block.Errorf(block.Invalid, "a list of %d gateways is longer than %d", n, metadata.MaxGateways)
+		return block.Errorf(block.Invalid, "cannot list %d gateways: the limit is %d", n, metadata.MaxGateways)
 	}
 	s.gateways = nil
 	for _, g := range c.GetGateways() {

@@ -150,7 +150,7 @@ func (c *Census) add(from block.NodeID, copied *metadata.ListedCopy) error {
 	}
 	card, err := metadata.OpenCard(copied.Card)
 	if err != nil || card.Volume.ID != at.volume || card.Group.Index != at.pg {
-		return block.Wrap(block.Corrupt, err, "node %s, segment %s of volume %s, group %v: cannot decode its segment descriptor",
+		return block.Wrap(block.Corrupt, err, "node %s, segment %s of volume %s, group %v: cannot decode the metadata stored with it",
 			from, copied.Segment, at.volume, at.pg)
 	}
 	c.sizes[at.volume] = max(c.sizes[at.volume], card.Volume.Geometry.Size)
@@ -182,7 +182,7 @@ func mergeHydrated(a, b *metadata.PGConfig, at groupKey, who, other string) erro
 	same := func(x, y metadata.Segment) bool { return x.ID == y.ID && x.Node == y.Node && x.Disk == y.Disk }
 	if !slices.EqualFunc(a.Segments, b.Segments, same) {
 		return block.Errorf(block.Mismatch,
-			"volume %s, group %v was placed twice: %s and %s list different copies of it; nothing was changed: keep all disks", at.volume, at.pg, who, other)
+			"volume %s, group %v was created twice: %s and %s list different copies of it; nothing was changed: keep all disks", at.volume, at.pg, who, other)
 	}
 	for i := range a.Segments {
 		a.Segments[i].Hydrated = a.Segments[i].Hydrated || b.Segments[i].Hydrated
@@ -281,7 +281,7 @@ func (s *State) TakeBack(c *Census) (left []block.VolumeID, others []Namesake, e
 	}
 	for _, v := range s.volumes.byID {
 		if err := v.geometry.Check(); err != nil {
-			return nil, nil, block.Wrap(block.Corrupt, err, "recovering volume %s from its segment descriptors", v.name)
+			return nil, nil, block.Wrap(block.Corrupt, err, "recovering volume %s from the metadata stored with its segments", v.name)
 		}
 	}
 	s.recount()
@@ -417,7 +417,7 @@ func (s *State) recoverGroup(v *Volume, at groupKey, f *listedGroup) error {
 // noDescriptorError returns the error for a group that has copies on segment daemons, but no segment
 // descriptor.
 func noDescriptorError(volume string, pg block.PGIndex) error {
-	return block.Errorf(block.Mismatch, "%s, group %v has copies, but none has a segment descriptor, because the cluster was below version %d; "+
+	return block.Errorf(block.Mismatch, "%s, group %v has copies, but none stores the volume's metadata, because the cluster was below version %d; "+
 		"nothing was changed: keep all disks", volume, pg, metadata.CardLevel)
 }
 

@@ -51,11 +51,11 @@ func (vs *volumes) abandonCopies(c *pb.GiveUp) Result {
 	}
 	v, err := find(c.GetVolume())
 	if err != nil {
-		return refused(block.Errorf(block.NotFound, "group %d is not placed", c.GetPg()))
+		return refused(block.Errorf(block.NotFound, "group %d has no copies: it was never written", c.GetPg()))
 	}
 	g := v.group(block.PGIndex(c.GetPg()))
 	if g == nil {
-		return refused(block.Errorf(block.NotFound, "group %d is not placed", c.GetPg()))
+		return refused(block.Errorf(block.NotFound, "group %d has no copies: it was never written", c.GetPg()))
 	}
 	if len(c.GetVoters()) > 0 {
 		return g.regroup(c, lost)
@@ -97,7 +97,7 @@ func (g *group) regroup(c *pb.GiveUp, lost map[block.SegmentID]bool) Result {
 		return refused(err)
 	}
 	if v.cluster.level < metadata.SurvivorsLevel {
-		return refused(block.Errorf(block.Version, "choosing the copies that vote needs cluster version %d", metadata.SurvivorsLevel))
+		return refused(block.Errorf(block.Version, "choosing the copies that count toward quorums needs cluster version %d", metadata.SurvivorsLevel))
 	}
 	if m := block.MembershipEpoch(c.GetMembership()); m != g.membership {
 		if m < g.membership && g.regrouped(voters, lost, block.LSN(c.GetReached())) {
@@ -154,7 +154,7 @@ func (g *group) checkVoters(chosen []uint8, named int, lost map[block.SegmentID]
 	default:
 		return nil
 	}
-	return block.Errorf(block.Invalid, "volume %s, group %v: the voters %s", g.volume.name, g.index, why)
+	return block.Errorf(block.Invalid, "volume %s, group %v: the copies chosen to count toward quorums %s", g.volume.name, g.index, why)
 }
 
 // regrouped reports whether a command with these arguments has already been applied to the group.

@@ -90,14 +90,14 @@ func (v *Volume) quotedGroup(c *pb.GroupChange) (*group, error) {
 	index := block.PGIndex(c.GetPg())
 	g := v.group(index)
 	if g == nil {
-		return nil, block.Errorf(block.NotFound, "volume %s: group %v is not placed: nothing has been written to it", v.name, index)
+		return nil, block.Errorf(block.NotFound, "volume %s: group %v has no copies yet: nothing has been written to it", v.name, index)
 	}
 	if m := block.MembershipEpoch(c.GetMembership()); m != g.membership {
 		return nil, block.Errorf(block.Stale, "volume %s, group %v is at membership epoch %d, but the change is for epoch %d: the group has changed since",
 			v.name, index, g.membership, m)
 	}
 	if g.membership == 1<<32-1 {
-		return nil, block.Errorf(block.NoSpace, "volume %s, group %v has run out of membership epochs", v.name, index)
+		return nil, block.Errorf(block.NoSpace, "volume %s, group %v has reached the limit on the number of membership changes", v.name, index)
 	}
 	return g, nil
 }
@@ -204,12 +204,12 @@ func (g *group) mayBegin(out int, joining block.SegmentID, to block.NodeID) (*no
 			"volume %s, group %v is reduced to %d of its %d segments: restore it before replacing one of those (sextant pg restore)",
 			v.name, g.index, len(g.sets[0]), len(g.segments))
 	case len(v.departed)+len(v.changing) >= v.cluster.mayDepart():
-		return nil, block.Errorf(block.NoSpace, "volume %s: %d replaced segments are not dropped yet: start their nodes, or remove those that are lost",
+		return nil, block.Errorf(block.NoSpace, "volume %s: %d replaced segments are not deleted yet: start their nodes, or remove those that are lost",
 			v.name, len(v.departed))
 	case joining.IsZero():
 		return nil, block.Errorf(block.Invalid, "the new segment has no id")
 	case n == nil || n.state != metadata.NodeActive:
-		return nil, block.Errorf(block.Stale, "node %q takes no new segments", to)
+		return nil, block.Errorf(block.Stale, "cannot put a new copy on node %q: it is not active", to)
 	}
 	var zones []block.Zone
 	for i, seg := range g.segments {
@@ -291,7 +291,7 @@ func (v *Volume) finishChange(c *pb.FinishChange) Result {
 	}
 	for _, i := range g.sets[1] {
 		if seg := &g.segments[i]; !seg.hydrated {
-			return refused(block.Errorf(block.Behind, "volume %s, group %v: segment %s is not hydrated yet", v.name, g.index, seg.id))
+			return refused(block.Errorf(block.Behind, "volume %s, group %v: the new segment %s has not received all existing data yet", v.name, g.index, seg.id))
 		}
 	}
 	g.settle(g.sets[1])

@@ -108,7 +108,7 @@ func (v *Volume) checkIndex(i block.PGIndex) error {
 // if the nodes have changed since in a way that invalidates the choice.
 func (v *Volume) chosenSegments(chosen []*pb.PlacedSegment) ([]segment, error) {
 	if len(chosen) != v.quorum.Copies {
-		return nil, block.Errorf(block.Invalid, "volume %s needs %d copies, but %d were placed", v.name, v.quorum.Copies, len(chosen))
+		return nil, block.Errorf(block.Invalid, "volume %s needs %d copies of each group, but %d nodes were chosen", v.name, v.quorum.Copies, len(chosen))
 	}
 	segments := make([]segment, 0, len(chosen))
 	var zones []block.Zone
@@ -119,7 +119,7 @@ func (v *Volume) chosenSegments(chosen []*pb.PlacedSegment) ([]segment, error) {
 		}
 		n := v.nodes.byID[block.NodeID(c.GetNode())]
 		if n == nil || n.state != metadata.NodeActive {
-			return nil, block.Errorf(block.Stale, "node %q takes no new segments", c.GetNode())
+			return nil, block.Errorf(block.Stale, "cannot put a new copy on node %q: it is not active", c.GetNode())
 		}
 		twice := func(o segment) bool { return o.id == id || o.node == n.number }
 		if id.IsZero() || slices.ContainsFunc(segments, twice) {
@@ -129,7 +129,7 @@ func (v *Volume) chosenSegments(chosen []*pb.PlacedSegment) ([]segment, error) {
 		zones = append(zones, n.zone)
 	}
 	if !WellSpread(zones) {
-		return nil, block.Errorf(block.Stale, "volume %s: segments in zones %v are not spread %v", v.name, zones, Spread(v.quorum.Copies))
+		return nil, block.Errorf(block.Stale, "volume %s: copies in zones %v do not match the required number per zone, %v", v.name, zones, Spread(v.quorum.Copies))
 	}
 	return segments, nil
 }

@@ -95,7 +95,7 @@ func (in *recordReader) next() (*pb.SnapshotRecord, error) {
 	}
 	n, sum := binary.LittleEndian.Uint32(head[:]), block.Sum(binary.LittleEndian.Uint32(head[4:]))
 	if n == 0 || n > maxRecord {
-		return nil, in.corrupt("a record of %d bytes is not within 1 to %d", n, maxRecord)
+		return nil, in.corrupt("a record has %d bytes, but must have 1 to %d", n, maxRecord)
 	}
 	in.payload = slices.Grow(in.payload[:0], int(n))[:n]
 	if err := in.read(in.payload); err != nil {
@@ -155,7 +155,7 @@ func (l *loader) load(r *pb.SnapshotRecord) error {
 		return nil
 	case *pb.SnapshotRecord_Departed:
 		if l.last == nil || len(l.last.pgs) > 0 {
-			return block.Errorf(block.Corrupt, "departed segments belong to no volume, or come after its groups")
+			return block.Errorf(block.Corrupt, "a list of replaced segments belongs to no volume, or comes after the volume's groups")
 		}
 		return l.departed(l.last, b.Departed.GetDeparted())
 	case *pb.SnapshotRecord_Pgs:
@@ -207,7 +207,7 @@ func (l *loader) node(r *pb.NodeRecord) (err error) {
 		return block.Errorf(block.Corrupt, "node %q, number %d, appears twice or is out of range", n.id, n.number)
 	}
 	if n.state < metadata.NodeActive || n.state > metadata.NodeRemoved {
-		return block.Errorf(block.Corrupt, "node %q has state %d", n.id, r.GetState())
+		return block.Errorf(block.Corrupt, "node %q has the unknown state %d", n.id, r.GetState())
 	}
 	l.s.nodes.index(n)
 	return nil
@@ -249,7 +249,7 @@ func (l *loader) volume(r *pb.VolumeRecord) error {
 		return block.Errorf(block.Corrupt, "volume %s, %q, appears twice", v.id, v.name)
 	}
 	if v.open < metadata.Closed || v.open > metadata.Open || v.epoch > block.MaxVolumeEpoch {
-		return block.Errorf(block.Corrupt, "volume %s has open state %d at epoch %d", v.id, r.GetOpenState(), v.epoch)
+		return block.Errorf(block.Corrupt, "volume %s has the invalid open state %d at epoch %d", v.id, r.GetOpenState(), v.epoch)
 	}
 	l.s.volumes.add(v)
 	l.last, l.left = v, make(map[block.PGIndex]int)
@@ -259,7 +259,7 @@ func (l *loader) volume(r *pb.VolumeRecord) error {
 
 func (l *loader) departed(v *Volume, records []*pb.Departed) error {
 	if all := len(v.departed) + len(records); all > maxDeparted {
-		return block.Errorf(block.Corrupt, "volume %s: %d segments departed, more than %d", v.id, all, maxDeparted)
+		return block.Errorf(block.Corrupt, "volume %s: %d replaced segments await deletion, more than the limit of %d", v.id, all, maxDeparted)
 	}
 	for _, r := range records {
 		id, err := metadata.IDFromPB[block.SegmentID]("segment", r.GetId())
@@ -268,7 +268,7 @@ func (l *loader) departed(v *Volume, records []*pb.Departed) error {
 		}
 		n := l.s.byNumber[r.GetNode()]
 		if n == nil {
-			return block.Errorf(block.Corrupt, "volume %s: segment %s departed from node number %d, which does not exist", v.id, id, r.GetNode())
+			return block.Errorf(block.Corrupt, "volume %s: replaced segment %s is on node number %d, which does not exist", v.id, id, r.GetNode())
 		}
 		n.segments++
 		n.departed++
@@ -292,7 +292,7 @@ func (l *loader) group(r *pb.PGRecord) error {
 		return err
 	}
 	if last := len(v.pgs) - 1; last >= 0 && v.pgs[last].index >= g.index {
-		return block.Errorf(block.Corrupt, "volume %s: group %v follows group %v", v.id, g.index, v.pgs[last].index)
+		return block.Errorf(block.Corrupt, "volume %s: group %v is out of order after group %v", v.id, g.index, v.pgs[last].index)
 	}
 	for i, number := range r.GetNodes() {
 		if l.s.byNumber[number] == nil {
@@ -307,7 +307,7 @@ func (l *loader) group(r *pb.PGRecord) error {
 		var members []uint8
 		for _, m := range set.GetMembers() {
 			if int(m) >= count {
-				return block.Errorf(block.Corrupt, "volume %s, group %v: a quorum set has member %d of %d", v.id, g.index, m, count)
+				return block.Errorf(block.Corrupt, "volume %s, group %v: the quorum refers to copy number %d, but there are only %d copies", v.id, g.index, m, count)
 			}
 			members = append(members, uint8(m))
 		}

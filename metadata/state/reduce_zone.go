@@ -118,7 +118,7 @@ func (g *group) worthReducing(rest []uint8, zone block.Zone) error {
 		return block.Errorf(block.NotFound, "volume %s, group %v has no copy in zone %q", v.name, g.index, zone)
 	}
 	if q := v.quorum.Of(len(rest)); q.Write >= v.quorum.Write {
-		return block.Errorf(block.Invalid, "volume %s, group %v would need %d of %d copies to write without zone %s, and needs %d of %d now: nothing is gained",
+		return block.Errorf(block.Invalid, "volume %s, group %v would need %d of %d copies to write without zone %s, and %d of %d now: dropping it gains nothing",
 			v.name, g.index, q.Write, q.Copies, zone, v.quorum.Write, v.quorum.Copies)
 	}
 	return nil

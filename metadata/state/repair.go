@@ -17,7 +17,7 @@ import (
 func (ns *nodes) declareLost(c *pb.GiveUpNodes) error {
 	to := block.NodeID(c.GetSuccessor())
 	if n := ns.byID[to]; to != "" && (n == nil || n.state != metadata.NodeActive || slices.Contains(c.GetNodes(), string(to))) {
-		return block.Errorf(block.Invalid, "node %q takes no new segments", to)
+		return block.Errorf(block.Invalid, "cannot put a new copy on node %q: it is not active, or is being replaced", to)
 	}
 	for _, id := range c.GetNodes() {
 		if n := ns.byID[block.NodeID(id)]; n == nil || n.state == metadata.NodeRemoved {
@@ -115,7 +115,7 @@ func (u *automation) rebalance(c *pb.Rebalance) error {
 	case within > metadata.MaxWithin:
 		return block.Errorf(block.Invalid, "cannot rebalance to within %d%% of the mean: the maximum is %d%%", within, metadata.MaxWithin)
 	case within == 0 && c.GetFormer() != 0 && c.GetFormer() != u.within:
-		return block.Errorf(block.Stale, "the goal of the rebalance is now %d%%, not %d%%", u.within, c.GetFormer())
+		return block.Errorf(block.Stale, "another rebalance has started, with a tolerance of %d%% instead of %d%%", u.within, c.GetFormer())
 	default:
 		u.within = within
 		return nil

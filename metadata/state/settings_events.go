@@ -31,9 +31,9 @@ func (s *settings) set(c *pb.SetSettings) error {
 	for _, v := range c.GetSettings() {
 		switch name := v.GetName(); {
 		case len(name) > metadata.MaxText:
-			return block.Errorf(block.Invalid, "the name of a setting has %d bytes, more than %d", len(name), metadata.MaxText)
+			return block.Errorf(block.Invalid, "the name of a setting has %d bytes, more than the limit of %d", len(name), metadata.MaxText)
 		case len(v.GetText()) > setting.MaxWord:
-			return block.Errorf(block.Invalid, "setting %s has %d bytes, more than %d", name, len(v.GetText()), setting.MaxWord)
+			return block.Errorf(block.Invalid, "setting %s has %d bytes, more than the limit of %d", name, len(v.GetText()), setting.MaxWord)
 		case v.GetStandard():
 			delete(values, name)
 			delete(texts, name)
@@ -44,7 +44,7 @@ func (s *settings) set(c *pb.SetSettings) error {
 		}
 	}
 	if n := len(values) + len(texts); n > maxSettings {
-		return block.Errorf(block.Invalid, "there would be %d settings, more than %d", n, maxSettings)
+		return block.Errorf(block.Invalid, "there would be %d settings, more than the limit of %d", n, maxSettings)
 	}
 	s.values, s.texts = values, texts
 	return nil

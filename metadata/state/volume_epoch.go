@@ -25,7 +25,7 @@ func (vs *volumes) openVolume(c *pb.OpenVolume) Result {
 		return refused(err)
 	}
 	if len(c.GetDescription()) > metadata.MaxText {
-		return refused(block.Errorf(block.Invalid, "gateway %s: a description of %d bytes is longer than %d",
+		return refused(block.Errorf(block.Invalid, "gateway %s: a description of %d bytes is longer than %d bytes",
 			c.GetGateway(), len(c.GetDescription()), metadata.MaxText))
 	}
 	if from := block.VolumeEpoch(c.GetFromEpoch()); from != v.epoch {
@@ -108,7 +108,7 @@ func (v *Volume) checkOwner(epoch block.VolumeEpoch) error {
 		return err
 	}
 	if v.open == metadata.Closed {
-		return block.Errorf(block.Fenced, "volume %s: epoch %d was closed", v.name, epoch)
+		return block.Errorf(block.Fenced, "volume %s was closed, so epoch %d has ended", v.name, epoch)
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (v *Volume) checkEpoch(epoch block.VolumeEpoch) error {
 	case epoch < v.epoch || v.epoch == 0:
 		return block.Errorf(block.Fenced, "volume %s is at epoch %d, held by gateway %s: epoch %d is over", v.name, v.epoch, v.gateway, epoch)
 	case epoch > v.epoch:
-		return block.Errorf(block.Invalid, "volume %s is at epoch %d: epoch %d was never granted", v.name, v.epoch, epoch)
+		return block.Errorf(block.Invalid, "volume %s is at epoch %d: no gateway has opened it with epoch %d", v.name, v.epoch, epoch)
 	}
 	return nil
 }

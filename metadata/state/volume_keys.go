@@ -118,7 +118,7 @@ func checkKeyChange(old, to *metadata.Keys) error {
 	}
 	renewed := len(to.Numbers) > len(old.Numbers)
 	if (len(old.Origin) > 0) != (len(to.Origin) > 0) || !renewed && !slices.Equal(old.Origin, to.Origin) {
-		return block.Errorf(block.Invalid, "the change would lose the keys of the volume's origin: use a newer version of this command")
+		return block.Errorf(block.Invalid, "the change would lose the keys of the backup that the volume was restored from: use a newer version of this command")
 	}
 	if renewed {
 		return nil

@@ -66,7 +66,7 @@ func TestE8KeysOfAVolume(t *testing.T) {
 		"not encrypted":                  setKeys(1, nil),
 		"number 97":                      setKeys(1, keysOf(3, "aa", "1 alice")),
 		"more than 8":                    setKeys(1, keysOf(3, "a", "1", "2", "3", "4", "5", "6", "7", "8", "9")),
-		"have links of 95 bytes":         setKeys(1, short),
+		"are stored in 95 bytes":         setKeys(1, short),
 		"printable":                      setKeys(1, keysOf(3, "a", "1\n")),
 		"out of order: 1 follows 2":      setKeys(1, keysOf(3, "a", "2 vault", "1 alice")),
 		"take 11271 bytes, more tha":     setKeys(1, long),

@@ -83,7 +83,7 @@ func (o *Origin) view(ctx context.Context) (*view.View, error) {
 		if err != nil {
 			return nil, err
 		}
-		o.cfg.Logger.Info("a volume is reading its origin from the backup", "of", o.of.Name, "as it was at", o.of.Time, "found in", o.cfg.Clock.Now().Sub(began))
+		o.cfg.Logger.Info("a restored volume reads its data from the backup", "of", o.of.Name, "as it was at", o.of.Time, "found in", o.cfg.Clock.Now().Sub(began))
 		return v, nil
 	})
 }

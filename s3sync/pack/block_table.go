@@ -101,7 +101,7 @@ func flag(b bool) byte {
 // maximum number of blocks in a group.
 func decodeTable(b []byte, first MomentNumber, groupBlocks uint64) (*Table, error) {
 	bad := func(what string, n int) error {
-		return block.Errorf(block.Corrupt, "the pack has an invalid table: %s %d", what, n)
+		return block.Errorf(block.Corrupt, "the backup object has an invalid block table: %s %d", what, n)
 	}
 	if len(b) < tableHead {
 		return nil, bad("its length is", len(b))
@@ -109,7 +109,7 @@ func decodeTable(b []byte, first MomentNumber, groupBlocks uint64) (*Table, erro
 	chunks, runs := uint64(binary.LittleEndian.Uint32(b)), uint64(binary.LittleEndian.Uint32(b[4:]))
 	b = b[tableHead:]
 	if chunks*chunkBytes+runs*runBytes > uint64(len(b)) {
-		return nil, bad("it is too short for its run count of", int(runs))
+		return nil, bad("it is too short for its number of extents,", int(runs))
 	}
 	t := &Table{chunks: make([]chunk, chunks), Runs: make([]Run, runs)}
 	for i := range t.chunks {

@@ -85,7 +85,7 @@ func (b *Builder) Size() block.ByteCount { return block.ByteCount(len(b.out)) }
 // order, and a block may have only one version per restore point. Error kind: Invalid.
 func (b *Builder) Add(group block.PGIndex, after, upTo block.LSN, versions []Version) error {
 	if n := len(b.parts); n > 0 && b.parts[n-1].Group >= group {
-		return block.Errorf(block.Invalid, "group %v comes after group %v in a pack", group, b.parts[n-1].Group)
+		return block.Errorf(block.Invalid, "cannot build a backup object: group %v is out of order after group %v", group, b.parts[n-1].Group)
 	}
 	slices.SortFunc(versions, func(x, y Version) int { return order(&x.Run, &y.Run) })
 	t := Table{Runs: make([]Run, 0, len(versions))}
@@ -99,16 +99,16 @@ func (b *Builder) Add(group block.PGIndex, after, upTo block.LSN, versions []Ver
 	}
 	for _, v := range versions {
 		if v.Moment < b.first {
-			return block.Errorf(block.Invalid, "restore point %d does not belong in a pack that starts at restore point %d", v.Moment, b.first)
+			return block.Errorf(block.Invalid, "restore point %d does not belong in a backup object that starts at restore point %d", v.Moment, b.first)
 		}
 		if v.Kind == Data {
 			n := block.ByteCount(v.Count) * block.Size
 			if block.ByteCount(len(v.Data)) != n || len(v.Sums) != int(v.Count) || v.Count > maxChunk {
-				return block.Errorf(block.Invalid, "a run of %d blocks has %d bytes and %d checksums", v.Count, len(v.Data), len(v.Sums))
+				return block.Errorf(block.Invalid, "an extent of %d blocks has %d bytes and %d checksums", v.Count, len(v.Data), len(v.Sums))
 			}
 			if len(v.Seals) > 0 {
 				if len(v.Seals) != int(v.Count) {
-					return block.Errorf(block.Invalid, "a run of %d encrypted blocks has cipher metadata for %d", v.Count, len(v.Seals))
+					return block.Errorf(block.Invalid, "an extent of %d encrypted blocks has nonces and tags for %d blocks", v.Count, len(v.Seals))
 				}
 				b.encrypted = true
 			}
@@ -125,7 +125,7 @@ func (b *Builder) Add(group block.PGIndex, after, upTo block.LSN, versions []Ver
 	if len(t.Runs) > 0 {
 		plain := t.encode(b.first)
 		if p.expanded = block.ByteCount(len(plain)); p.expanded > MaxTable {
-			return block.Errorf(block.Invalid, "the table of group %v is too large: %d bytes", group, len(plain))
+			return block.Errorf(block.Invalid, "the block table of group %v is too large: %d bytes", group, len(plain))
 		}
 		b.tmp = b.zip.EncodeAll(plain, b.tmp[:0])
 		p.table = b.put(b.tmp)
@@ -176,7 +176,7 @@ func (b *Builder) End(i Info) ([]byte, error) {
 		return nil, err
 	}
 	if block.ByteCount(len(plain)) > MaxInfo {
-		return nil, block.Errorf(block.Invalid, "the pack's metadata is too large: %d bytes", len(plain))
+		return nil, block.Errorf(block.Invalid, "the backup object's metadata is too large: %d bytes", len(plain))
 	}
 	b.digest = digestOf(plain)
 	v := uint32(version)

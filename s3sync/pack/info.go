@@ -266,7 +266,7 @@ func pointFrom(x *packpb.Moment) (Moment, error) {
 	if x.GetOrigin() != nil {
 		o, ok := originFrom(x.GetOrigin())
 		if !ok {
-			return m, block.Errorf(block.Corrupt, "restore point %d has an invalid origin", m.Number)
+			return m, block.Errorf(block.Corrupt, "restore point %d has an invalid reference to the backup that the volume was restored from", m.Number)
 		}
 		m.Origin = &o
 	}
@@ -299,10 +299,10 @@ func scanInfo(b []byte, visit func(Moment)) (*Info, error) {
 		PointsBefore: int(min(m.GetPointsBefore(), math.MaxInt32)), Counted: m.PointsBefore != nil,
 	}
 	if copy(i.Cluster[:], m.GetCluster()) != len(i.Cluster) || copy(i.Volume[:], m.GetVolume()) != len(i.Volume) || i.Name == (Name{}) {
-		return nil, block.Errorf(block.Corrupt, "the pack's metadata has no cluster, volume or pack name")
+		return nil, block.Errorf(block.Corrupt, "the backup object's metadata lacks its cluster, its volume or its own name")
 	}
 	if i.GroupSize < block.MinPGSize || i.GroupSize > block.MaxPGSize {
-		return nil, block.Errorf(block.Corrupt, "the pack has an invalid group size of %d bytes", i.GroupSize)
+		return nil, block.Errorf(block.Corrupt, "the backup object has an invalid group size of %d bytes", i.GroupSize)
 	}
 	i.Positions = positionsFrom(m.GetPositions())
 	for n, x := range m.GetParts() {
@@ -312,7 +312,7 @@ func scanInfo(b []byte, visit func(Moment)) (*Info, error) {
 			expanded: block.ByteCount(x.GetExpanded()),
 		}
 		if n > 0 && p.Group <= i.Parts[n-1].Group || p.After > p.UpTo || p.expanded > MaxTable {
-			return nil, block.Errorf(block.Corrupt, "the pack's part of group %v is out of order", p.Group)
+			return nil, block.Errorf(block.Corrupt, "the backup object's section for group %v is out of order", p.Group)
 		}
 		i.Parts = append(i.Parts, p)
 	}

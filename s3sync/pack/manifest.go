@@ -124,7 +124,7 @@ func pointsFrom(x *packpb.Points) (*Points, error) {
 	for _, encoded := range x.GetOrigins() {
 		o, ok := originFrom(encoded)
 		if !ok {
-			return nil, block.Errorf(block.Corrupt, "the manifest has a run with an invalid origin")
+			return nil, block.Errorf(block.Corrupt, "the backup manifest has an invalid reference to the backup that the volume was restored from")
 		}
 		p.Origins = append(p.Origins, o)
 	}
@@ -198,14 +198,14 @@ func (m *Manifest) Encode() ([]byte, error) {
 // Manifest decodes a stored manifest. Error kinds: Corrupt, Version.
 func (r *Reader) Manifest(b []byte) (*Manifest, error) {
 	if len(b) < manifestHead || string(b[:8]) != manifestMagic || block.Checksum(b[manifestHead:]) != block.Sum(binary.LittleEndian.Uint32(b[16:])) {
-		return nil, block.Errorf(block.Corrupt, "an object of %d bytes is not a manifest, or is damaged", len(b))
+		return nil, block.Errorf(block.Corrupt, "an object of %d bytes is not a backup manifest, or is damaged", len(b))
 	}
 	if v := binary.LittleEndian.Uint32(b[8:]); v != version {
-		return nil, block.Errorf(block.Version, "the manifest has format %d, this build reads format %d: use a newer build", v, version)
+		return nil, block.Errorf(block.Version, "the backup manifest has format %d, this build reads format %d: use a newer build", v, version)
 	}
 	n := block.ByteCount(binary.LittleEndian.Uint32(b[12:]))
 	if n > MaxInfo {
-		return nil, block.Errorf(block.Corrupt, "the manifest's header has an invalid length of %d bytes", n)
+		return nil, block.Errorf(block.Corrupt, "the backup manifest's header has an invalid length of %d bytes", n)
 	}
 	plain, err := r.zip.DecodeAll(b[manifestHead:], make([]byte, 0, n))
 	if err != nil {
@@ -227,7 +227,7 @@ func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 		m.Gaps = append(m.Gaps, Gap{After: MomentNumber(g.GetAfter()), Before: MomentNumber(g.GetBefore())})
 	}
 	if copy(m.Cluster[:], p.GetCluster()) != len(m.Cluster) || copy(m.Volume[:], p.GetVolume()) != len(m.Volume) || m.Name == (Name{}) {
-		return nil, block.Errorf(block.Corrupt, "the manifest has no cluster, volume or name")
+		return nil, block.Errorf(block.Corrupt, "the backup manifest lacks its cluster, its volume or its own name")
 	}
 	for _, x := range p.GetRuns() {
 		r := Merged{Level: int(x.GetLevel()), First: MomentNumber(x.GetFirst()), Last: MomentNumber(x.GetLast())}
@@ -239,7 +239,7 @@ func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 			})
 		}
 		if len(r.Files) == 0 {
-			return nil, block.Errorf(block.Corrupt, "the manifest has a run without packs")
+			return nil, block.Errorf(block.Corrupt, "the backup manifest lists a compacted range that has no objects")
 		}
 		if x.GetPoints() != nil {
 			var err error

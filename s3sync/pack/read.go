@@ -51,7 +51,7 @@ func (r *Reader) Scan(size block.ByteCount, fetch Fetch, visit func(Moment)) (*P
 
 func (r *Reader) open(size block.ByteCount, fetch Fetch, decode func([]byte) (*Info, error)) (*Pack, error) {
 	if size < headerBytes+TrailerBytes {
-		return nil, block.Errorf(block.Corrupt, "an object of %d bytes is too short to be a pack", size)
+		return nil, block.Errorf(block.Corrupt, "an object of %d bytes is too short to be a backup pack", size)
 	}
 	tail, err := fetch(size-min(size, tailBytes), min(size, tailBytes))
 	if err != nil {
@@ -59,10 +59,10 @@ func (r *Reader) open(size block.ByteCount, fetch Fetch, decode func([]byte) (*I
 	}
 	t := tail[len(tail)-TrailerBytes:]
 	if string(t[28:]) != endMagic || block.Checksum(t[:24]) != block.Sum(binary.LittleEndian.Uint32(t[24:])) {
-		return nil, block.Errorf(block.Corrupt, "the object has no valid pack trailer")
+		return nil, block.Errorf(block.Corrupt, "the backup object has no valid pack trailer")
 	}
 	if v := binary.LittleEndian.Uint32(t[20:]); v != version && v != encryptedVersion {
-		return nil, block.Errorf(block.Version, "the pack has format %d, this build reads up to format %d: use a newer build", v, encryptedVersion)
+		return nil, block.Errorf(block.Version, "the backup object has format %d, this build reads up to format %d: use a newer build", v, encryptedVersion)
 	}
 	at := byteRange{
 		offset: block.ByteCount(binary.LittleEndian.Uint64(t)), length: block.ByteCount(binary.LittleEndian.Uint32(t[8:])),
@@ -70,7 +70,7 @@ func (r *Reader) open(size block.ByteCount, fetch Fetch, decode func([]byte) (*I
 	}
 	plain := block.ByteCount(binary.LittleEndian.Uint32(t[16:]))
 	if at.offset > size || at.length > size-at.offset || plain > MaxInfo {
-		return nil, block.Errorf(block.Corrupt, "the pack's trailer points beyond its end")
+		return nil, block.Errorf(block.Corrupt, "the backup object's trailer points beyond its end")
 	}
 	p := &Pack{fetch: fetch, zip: r.zip}
 	var stored []byte
@@ -91,11 +91,11 @@ func (r *Reader) open(size block.ByteCount, fetch Fetch, decode func([]byte) (*I
 // decompress verifies the checksum of stored, and decompresses it to at most n bytes.
 func (p *Pack) decompress(stored []byte, sum block.Sum, n block.ByteCount) ([]byte, error) {
 	if block.Checksum(stored) != sum {
-		return nil, block.Errorf(block.Corrupt, "%d bytes of the pack are damaged", len(stored))
+		return nil, block.Errorf(block.Corrupt, "%d bytes of the backup object are damaged", len(stored))
 	}
 	b, err := p.zip.DecodeAll(stored, make([]byte, 0, n))
 	if err != nil {
-		return nil, block.Wrap(block.Corrupt, err, "decompressing %d bytes of the pack", len(stored))
+		return nil, block.Wrap(block.Corrupt, err, "decompressing %d bytes of the backup object", len(stored))
 	}
 	return b, nil
 }

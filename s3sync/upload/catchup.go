@@ -83,7 +83,7 @@ func (s *session) catchUp(i block.PGIndex) error {
 	})
 	switch {
 	case errors.Is(err, block.Mismatch):
-		s.log.Error("the backup has writes of a group that the volume has lost: uploading the group again", "pg", uint32(i), "last", at.String())
+		s.log.Error("the backup contains writes that the volume has since lost; uploading the affected group again", "pg", uint32(i), "last", at.String())
 		return s.readAll(i, from)
 	case errors.Is(err, block.NotFound) || errors.Is(err, block.Corrupt):
 		return s.readChanged(i, at)
@@ -180,7 +180,7 @@ func (s *session) allLeaves() (leaves []block.Index) {
 // upTo]. Each leaf is identified by its first block.
 func (s *session) changed(i block.PGIndex, after block.LSN) (leaves []block.Index, upTo block.LSN, err error) {
 	if leaves, upTo, err = s.tap.Changed(s.ctx, i, after); err == nil && upTo <= after {
-		err = block.Errorf(block.Unavailable, "no segment's floor has passed LSN %v yet", after)
+		err = block.Errorf(block.Unavailable, "no copy can list the blocks that changed after LSN %v yet", after)
 	}
 	return leaves, upTo, err
 }

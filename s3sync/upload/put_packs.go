@@ -69,7 +69,7 @@ func (s *session) buildPack(last bool) {
 	}
 	release(held)
 	if err != nil {
-		s.log.Error("a pack cannot be built; the volume's backup has stopped", "err", err)
+		s.log.Error("cannot encode the next backup object; the volume's backup has stopped", "err", err)
 		s.setError(err)
 		s.tap.End()
 		s.Over(false)
@@ -208,7 +208,7 @@ func (s *session) isStored(key objstore.Key, object []byte) (bool, error) {
 		case errors.Is(err, block.Corrupt): // the stored object is shorter
 			return false, nil
 		case errors.Is(err, block.NotFound):
-			return false, block.Wrap(block.Unavailable, err, "%s reported that %s exists", s.store, key)
+			return false, block.Wrap(block.Unavailable, err, "backup store %s reported that object %s exists", s.store, key)
 		case err != nil || !bytes.Equal(got, want):
 			return false, err
 		}

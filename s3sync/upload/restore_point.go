@@ -149,7 +149,7 @@ func (s *session) originOf(o *metadata.Origin) (*pack.Origin, string) {
 	case o == nil:
 		return nil, ""
 	case o.Loose || o.Store != s.store.String():
-		return nil, "the volume is still copying data from its origin, which is not pinned in this backup store"
+		return nil, "the volume is still copying data from the backup that it was restored from, which this backup store does not retain"
 	}
 	return &pack.Origin{Cluster: o.Cluster, Volume: o.Volume, Moment: o.Moment, Time: o.Time, LSN: o.LSN}, ""
 }
@@ -182,7 +182,7 @@ func (s *session) addLocked(i block.PGIndex, r volume.Records) {
 		return
 	}
 	if err := s.mu.journal.Take(i, r.After, r.UpTo, changes(r.All)); err != nil {
-		s.log.Error("records do not follow the backup's position", "err", err)
+		s.log.Error("new writes do not continue from the last backed-up LSN; the backup will catch up from the copies", "err", err)
 		s.mu.journal.Lost(i)
 		r.Release()
 		return

@@ -43,7 +43,7 @@ func (s *session) resume() error {
 			s.cancel()
 		}
 	}
-	if err := s.retryUntilDone(s.ctx, "finding the end of the history", note, r.attempt); err != nil {
+	if err := s.retryUntilDone(s.ctx, "finding the end of the volume's backup", note, r.attempt); err != nil {
 		return err
 	}
 	for _, e := range earlier {
@@ -234,10 +234,10 @@ func (r *resumer) proves(key objstore.Key, within time.Duration) bool {
 func (s *session) reportForeign(rec record.Record, foreign pack.Name) error {
 	advice := "Stop the other cluster, then set backup= to another prefix"
 	if s.closed() {
-		return block.Errorf(block.Closed, "pack %v has another writer, and the volume is closed", foreign)
+		return block.Errorf(block.Closed, "backup object %v was uploaded by another process, and the volume is closed", foreign)
 	}
 	if err := s.tap.Confirm(); err != nil {
-		return block.Errorf(block.Unavailable, "pack %v has another writer, and this gateway may have lost the volume: %v", foreign, err)
+		return block.Errorf(block.Unavailable, "backup object %v was uploaded by another process, and this gateway may have lost the volume: %v", foreign, err)
 	}
 	if rec.Generation != 0 {
 		now, err := s.a.cfg.Uplink.Records.ReportForeign(s.ctx, rec, client.PackOf(foreign))
@@ -245,7 +245,7 @@ func (s *session) reportForeign(rec record.Record, foreign pack.Name) error {
 			return err
 		}
 		if now.Foreign == (record.Pack{}) { // the operator has claimed the store, so a full re-upload follows
-			return block.Errorf(block.Unavailable, "pack %v is not part of this cluster's history", foreign)
+			return block.Errorf(block.Unavailable, "backup object %v was not uploaded by this cluster", foreign)
 		}
 		advice = "Stop the other cluster or give it another prefix, then run: sextant backup claim"
 	}

@@ -268,7 +268,7 @@ func (s *session) retryUntilDone(ctx context.Context, what string, note func(err
 			note(err)
 			if !logged {
 				logged = true
-				s.log.Warn("the backup is waiting; writes continue", "doing", what, "err", err)
+				s.log.Warn("the backup cannot make progress yet; writes to the volume continue", "doing", what, "err", err)
 			}
 		}, do)
 		note(err)

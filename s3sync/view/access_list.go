@@ -54,7 +54,7 @@ func (v Volume) putNumbered(ctx context.Context, folder string, number uint64, t
 		return err
 	}
 	if len(found) == 0 {
-		return block.Errorf(block.NotFound, "%s has nothing of volume %v", v.Store, v.ID)
+		return block.Errorf(block.NotFound, "%s has no backup of volume %v", v.Store, v.ID)
 	}
 	key := objstore.Key(fmt.Sprintf("%s%016x", v.numberedPrefix(folder), ^number))
 	if err := v.Store.Put(ctx, key, text); !errors.Is(err, block.Exists) {

@@ -90,7 +90,7 @@ func (o *decryptor) decrypt(p *pack.Pack, g block.PGIndex, t *pack.Table, w pack
 		return nil
 	}
 	if len(r.Seals) == 0 { // stored by a writer that had no key
-		return block.Errorf(block.Corrupt, "the blocks at %d in group %v are not encrypted, although volume %s is", r.Block, g, p.VolumeName)
+		return block.Errorf(block.Corrupt, "the blocks from block %d of group %v are not encrypted, although volume %s is", r.Block, g, p.VolumeName)
 	}
 	c, err := o.cipher(p.Info)
 	if err == nil {

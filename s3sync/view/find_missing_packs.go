@@ -170,7 +170,7 @@ func (s *surveyor) probe(ctx context.Context, n pack.Name) error {
 	key := n.Key(s.volume.Cluster, s.volume.ID, pack.Log)
 	switch _, err := s.volume.Store.Get(ctx, key, 0, 1); {
 	case err == nil:
-		return block.Errorf(block.Unavailable, "%s has %s, but does not list it yet", s.volume.Store, key)
+		return block.Errorf(block.Unavailable, "backup store %s has the object %s, but does not list it yet", s.volume.Store, key)
 	case Unreadable(err):
 		return nil
 	default:

@@ -91,7 +91,7 @@ const anyGroup = ^block.PGIndex(0)
 
 func (p *Packs) history(ctx context.Context, v Volume, depth int, load bool) (*History, error) {
 	if depth > MaxDepth {
-		return nil, block.Errorf(block.Corrupt, "the chain of origins is longer than %d volumes", MaxDepth)
+		return nil, block.Errorf(block.Corrupt, "the chain of volumes that were restored or cloned from one another is longer than %d volumes", MaxDepth)
 	}
 	s, err := p.find(ctx, v)
 	if err != nil {
@@ -113,7 +113,7 @@ func (p *Packs) history(ctx context.Context, v Volume, depth int, load bool) (*H
 		h.layers = append(h.layers, &layer{files: []*file{h.file(pack.Log, pack.File{Name: l.Name, Size: l.Size, LastGroup: anyGroup})}})
 	}
 	if h.lost = v.lostFault(s.Lost); len(h.layers) == 0 && h.lost.Err == nil {
-		return nil, cmp.Or(s.Fallback.Err, block.Errorf(block.NotFound, "%s has nothing of volume %v", v.Store, v.ID))
+		return nil, cmp.Or(s.Fallback.Err, block.Errorf(block.NotFound, "%s has no backup of volume %v", v.Store, v.ID))
 	}
 	return h, h.openLayers()
 }
@@ -188,7 +188,7 @@ func (h *History) checkLink(i int) error {
 		previous = h.manifest.LogDigest
 	}
 	if !chain.Linked(previous, l.follows) {
-		return block.Errorf(block.Corrupt, "pack %v follows a different pack than the one stored under that name", l.files[0].Name)
+		return block.Errorf(block.Corrupt, "backup object %v does not continue the object that is stored before it", l.files[0].Name)
 	}
 	return nil
 }

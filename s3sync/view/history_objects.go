@@ -134,7 +134,7 @@ func (v Volume) readManifest(ctx context.Context, r *pack.Reader, l Listed) (*pa
 		return nil, block.Wrap(block.KindOf(err), err, "%s in %s", key, v.Store)
 	}
 	if m.Name != l.Name || m.Cluster != v.Cluster || m.Volume != v.ID {
-		return nil, block.Errorf(block.Corrupt, "%s in %s contains manifest %v of volume %v", key, v.Store, m.Name, m.Volume)
+		return nil, block.Errorf(block.Corrupt, "%s in %s has the wrong contents: manifest %v of volume %v", key, v.Store, m.Name, m.Volume)
 	}
 	return m, nil
 }

@@ -144,7 +144,7 @@ func (v Volume) checked(f pack.Folder, name pack.Name, p *pack.Pack, err error) 
 		return nil, block.Wrap(block.KindOf(err), err, "pack %v in %s", name, v.Store)
 	}
 	if p.Name != name || p.Cluster != v.Cluster || p.Volume != v.ID {
-		return nil, block.Errorf(block.Corrupt, "%s contains pack %v of volume %v in cluster %v", name.Key(v.Cluster, v.ID, f), p.Name, p.Volume, p.Cluster)
+		return nil, block.Errorf(block.Corrupt, "%s wrongly contains pack %v of volume %v in cluster %v", name.Key(v.Cluster, v.ID, f), p.Name, p.Volume, p.Cluster)
 	}
 	return p, nil
 }

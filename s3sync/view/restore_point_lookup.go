@@ -218,7 +218,7 @@ func (h *History) At(t time.Time) (pack.Moment, error) {
 	if err != nil {
 		return pack.Moment{}, err
 	}
-	return pack.Moment{}, block.Errorf(block.NotFound, "the history of volume %v begins at %s", h.volume.ID, first.Taken().Format(time.RFC3339))
+	return pack.Moment{}, block.Errorf(block.NotFound, "the backup history of volume %v begins at %s", h.volume.ID, first.Taken().Format(time.RFC3339))
 }
 
 // layerOf returns the index of the layer that would have complete restore point n, or -1.

@@ -42,10 +42,10 @@ func (h *History) view(i int, m pack.Moment) (*View, error) {
 	var err error
 	v.origin, err = h.originView(*m.Origin)
 	if err == nil && v.origin.GroupSize != v.GroupSize {
-		err = block.Errorf(block.Corrupt, "it has groups of %v, not %v", v.origin.GroupSize, v.GroupSize)
+		err = block.Errorf(block.Corrupt, "its protection group size is %v, not %v", v.origin.GroupSize, v.GroupSize)
 	}
 	if err != nil {
-		return nil, block.Wrap(block.KindOf(err), err, "the origin of volume %v", h.volume.ID)
+		return nil, block.Wrap(block.KindOf(err), err, "the backup that volume %v was restored from", h.volume.ID)
 	}
 	return v, nil
 }

@@ -85,7 +85,7 @@ func (m *Machine) list() {
 		m.ask(Effect{Kind: Hydrate, Cut: m.cut})
 		return
 	case m.from < 0:
-		m.fail(block.Unavailable, "no peer is available to list the changed leaves")
+		m.fail(block.Unavailable, "no peer is available to list the changed block ranges")
 		return
 	}
 	m.asked = true
@@ -156,7 +156,7 @@ func (m *Machine) copyLeaves() {
 	case m.floorIsCut():
 		m.abandonLeaves()
 	default:
-		m.fail(block.Unavailable, "no available peer has the remaining %d of %d leaves", len(m.todo), m.total)
+		m.fail(block.Unavailable, "no available peer has the remaining %d of %d block ranges", len(m.todo), m.total)
 	}
 }
 

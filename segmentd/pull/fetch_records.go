@@ -79,7 +79,7 @@ func (m *Machine) finishIfDone() {
 		m.discover()
 		m.switchToLeaves()
 	case m.after < m.upTo && m.failedPeerHadMore():
-		m.fail(block.Unavailable, "all peers that had the records after %v have failed", m.after)
+		m.fail(block.Unavailable, "all peers that had the records after LSN %v have failed", m.after)
 	default:
 		m.phase = Done
 	}
@@ -131,10 +131,10 @@ func (m *Machine) switchToLeaves() {
 	case !m.allReported():
 		return
 	case m.listDonor() < 0 && (!m.mixed || !m.recordsSince()):
-		m.fail(block.Behind, "no peer has the records after %v, or newer leaves", m.after)
+		m.fail(block.Behind, "no peer has the records after LSN %v, or newer blocks to copy instead", m.after)
 		return
 	case m.rounds == MaxRounds:
-		m.fail(block.Behind, "in each of %d rounds of hydration, the peers had already discarded the records written meanwhile", MaxRounds)
+		m.fail(block.Behind, "in each of %d rounds of copying blocks, the peers had already discarded the records written meanwhile", MaxRounds)
 		return
 	}
 	m.rounds++

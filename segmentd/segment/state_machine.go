@@ -81,7 +81,7 @@ func (c *Core) Hears(id *wire.Identity, from Connection) *wire.Refuse {
 	if id.Epoch != c.promised || from >= c.writerConn || mutant.On(mutant.OldConnectionAccepted) {
 		return nil
 	}
-	r := c.refuse(block.Fenced, "segment %v was joined on a newer connection in epoch %d: "+
+	r := c.refuse(block.Fenced, "segment %v already has a writer on a newer connection in epoch %d: "+
 		"two gateways write with the same epoch, so one is a clone of the other", c.id, id.Epoch)
 	r.Epoch = c.promised
 	return r
@@ -146,7 +146,7 @@ func (c *Core) AdmitRead(id *wire.Identity) *wire.Refuse {
 		return v
 	}
 	if id.Epoch > c.promised {
-		return c.refuse(block.Unavailable, "no gateway has joined segment %v in epoch %d", c.id, id.Epoch)
+		return c.refuse(block.Unavailable, "no gateway has opened segment %v for writing in epoch %d", c.id, id.Epoch)
 	}
 	return nil
 }
@@ -158,7 +158,7 @@ func (c *Core) AdmitFetch(id *wire.Identity) *wire.Refuse {
 		return v
 	}
 	if id.Epoch != c.promised && !mutant.On(mutant.SendIgnoresPromise) || c.damaged {
-		return c.refuse(block.Unavailable, "segment %v cannot send records: it has promised epoch %d, and the peer epoch %d; damaged: %v",
+		return c.refuse(block.Unavailable, "segment %v cannot send records to a peer: their fencing epochs (%d and %d) differ, or it is damaged (%v)",
 			c.id, c.promised, id.Epoch, c.damaged)
 	}
 	return nil
@@ -193,7 +193,7 @@ func (c *Core) refuse(k block.Kind, format string, args ...any) *wire.Refuse {
 
 // fenced returns the refusal for a writer whose epoch is below the promised one.
 func (c *Core) fenced(epoch block.VolumeEpoch) *wire.Refuse {
-	r := c.refuse(block.Fenced, "segment %v has promised epoch %d, but the request has epoch %d: another gateway has opened the volume",
+	r := c.refuse(block.Fenced, "segment %v is fenced at epoch %d, but the request has epoch %d: another gateway has opened the volume",
 		c.id, c.promised, epoch)
 	r.Epoch = c.promised
 	return r

@@ -55,11 +55,11 @@ func decodeKeySet(volume block.VolumeID, k *metadata.Keys, b []byte) (keys []blo
 	case len(b) < keySetHeaderBytes || b[0] == 0 || (len(b)-keySetHeaderBytes)%keyEntryBytes != 0:
 		return nil, block.Errorf(block.Corrupt, "the unwrapped keys of volume %s are malformed", volume)
 	case !bytes.Equal(b[1:keySetHeaderBytes], volume[:]) && !mutant.On(mutant.KeysSwapped):
-		return nil, block.Errorf(block.Mismatch, "the record of volume %s has the keys of volume %s", volume, block.VolumeID(b[1:keySetHeaderBytes]))
+		return nil, block.Errorf(block.Mismatch, "the metadata of volume %s has the keys of volume %s", volume, block.VolumeID(b[1:keySetHeaderBytes]))
 	}
 	held := parseKeys(b[keySetHeaderBytes:])
 	if found := numbersOf(held); len(found) == 0 || found[len(found)-1] != k.Newest() {
-		return nil, block.Errorf(block.Mismatch, "the record of volume %s lists data keys %v, but contains %v", volume, k.Numbers, found)
+		return nil, block.Errorf(block.Mismatch, "the metadata of volume %s lists data keys %v, but contains %v", volume, k.Numbers, found)
 	}
 	keys = make([]block.DataKey, len(k.Numbers))
 	for i, number := range slices.Backward(k.Numbers) {
@@ -123,7 +123,7 @@ func linkKeys(volume block.VolumeID, k *metadata.Keys, keys []block.DataKey) err
 // Corrupt.
 func openLink(volume block.VolumeID, k *metadata.Keys, i int, next block.DataKey) (key block.DataKey, err error) {
 	if len(k.Links) < (i+1)*metadata.LinkBytes {
-		return key, block.Errorf(block.Mismatch, "the record of volume %s lists data key %d, but does not contain it", volume, k.Numbers[i])
+		return key, block.Errorf(block.Mismatch, "the metadata of volume %s lists data key %d, but does not contain it", volume, k.Numbers[i])
 	}
 	l, err := linkCipher(volume, k.Numbers[i], next)
 	if err != nil {
@@ -131,7 +131,7 @@ func openLink(volume block.VolumeID, k *metadata.Keys, i int, next block.DataKey
 	}
 	secret, err := l.Open(nil, zeroNonce[:], k.Links[i*metadata.LinkBytes:][:metadata.LinkBytes], nil)
 	if err != nil {
-		return key, block.Errorf(block.Corrupt, "data key %d in the record of volume %s is damaged or was modified", k.Numbers[i], volume)
+		return key, block.Errorf(block.Corrupt, "data key %d in the metadata of volume %s is damaged or was modified", k.Numbers[i], volume)
 	}
 	return block.NewDataKey(k.Numbers[i], [block.DataKeyBytes]byte(secret)), nil
 }

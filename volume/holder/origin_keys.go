@@ -61,15 +61,15 @@ func Origin(v *metadata.Volume, keys []block.DataKey) (map[block.VolumeID][]bloc
 	}
 	b, err := g.Open(nil, nil, v.Keys.Origin, nil)
 	if err != nil || len(b) == 0 {
-		return nil, block.Errorf(block.Corrupt, "the origin keys in the record of volume %s are damaged or were modified: %v", v.Name, err)
+		return nil, block.Errorf(block.Corrupt, "the keys for the backup that volume %s was restored from are damaged or were modified: %v", v.Name, err)
 	}
 	if b[0] != originVersion {
-		return nil, block.Errorf(block.Version, "the origin keys of volume %s were stored by a newer Sextant: use that release", v.Name)
+		return nil, block.Errorf(block.Version, "the keys for the backup that volume %s was restored from were stored by a newer Sextant: use that release", v.Name)
 	}
 	for b = b[1:]; len(b) > 0; {
 		n := 1 + keySetHeaderBytes + int(b[0])*keyEntryBytes
 		if len(b) < n {
-			return nil, block.Errorf(block.Corrupt, "the origin keys of volume %s are truncated", v.Name)
+			return nil, block.Errorf(block.Corrupt, "the keys for the backup that volume %s was restored from are truncated", v.Name)
 		}
 		all[block.VolumeID(b[2:1+keySetHeaderBytes])] = parseKeys(b[1+keySetHeaderBytes : n])
 		b = b[n:]

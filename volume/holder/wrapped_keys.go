@@ -48,7 +48,7 @@ func add(ctx context.Context, volume block.VolumeID, k *metadata.Keys, keys []bl
 		}
 		if other.Name == name { // a volume may have several different passphrases
 			if _, err := h.Unwrap(ctx, other.Wrapped); err == nil {
-				return block.Errorf(block.Exists, "holder %d has the same passphrase: choose another, or losing one would lose both", other.Number)
+				return block.Errorf(block.Exists, "key holder %d has the same passphrase: choose another, or losing one would lose both", other.Number)
 			}
 		}
 		number = other.Number + 1
@@ -82,7 +82,7 @@ func verifyHolder(v *metadata.Volume, keys []block.DataKey, h metadata.KeyHolder
 	if hmac.Equal(h.Proof, holderMAC(v.ID, keys, h.Number, h.Name)) || mutant.On(mutant.HolderUnproven) {
 		return nil
 	}
-	return block.Errorf(block.Mismatch, "key holder %d of volume %s, %s, was added without the volume's keys, so the record was tampered with: "+
+	return block.Errorf(block.Mismatch, "key holder %d of volume %s, %s, was added without the volume's keys, so the metadata was tampered with: "+
 		"remove that holder, and investigate", h.Number, v.Name, h.Name)
 }
 

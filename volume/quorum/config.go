@@ -57,7 +57,7 @@ func (s *Set) check(numbers int) error {
 	var seen Votes
 	for _, m := range s.Members {
 		if m < 0 || int(m) >= numbers || seen.Has(m) {
-			return block.Errorf(block.Invalid, "quorum set %v does not fit %d segments", s.Members, numbers)
+			return block.Errorf(block.Invalid, "quorum set %v is not valid for a group of %d segments", s.Members, numbers)
 		}
 		seen = seen.Add(m)
 	}

@@ -28,7 +28,7 @@ func (d *Decided) voting() ([]bool, error) {
 	for _, set := range d.Sets {
 		for _, k := range set.At {
 			if k < 0 || k >= len(votes) {
-				return nil, block.Errorf(block.Invalid, "quorum set %v does not fit %d segments", set.At, len(votes))
+				return nil, block.Errorf(block.Invalid, "quorum set %v is not valid for a group of %d segments", set.At, len(votes))
 			}
 			votes[k] = true
 		}

@@ -28,7 +28,7 @@ func (a *Agent) Claim(ctx context.Context) (before, after record.Cluster, err er
 		return before, after, err
 	case !before.Active:
 		return before, after, block.Errorf(block.Version,
-			"claiming a store needs cluster version %d. When all daemons are upgraded, run: sextant cluster upgrade", record.Level)
+			"taking over a backup store needs cluster version %d. When all daemons are upgraded, run: sextant cluster upgrade", record.Level)
 	case !owner.Uses(before, p.Store):
 		return before, after, block.Errorf(block.Stale, "the backup address has just changed; run the command again")
 	}

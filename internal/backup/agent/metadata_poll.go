@@ -116,7 +116,7 @@ func (s *clusterState) delivered(all []record.Report) {
 func (a *Agent) pollLoop(ctx context.Context) {
 	for more := true; more; more = a.sleep(ctx, a.cfg.PollEvery, a.wakePoll) {
 		if err := a.poll(ctx); err != nil && ctx.Err() == nil {
-			a.log.Debug("cannot poll for backup tasks", "err", err)
+			a.log.Debug("cannot poll the metadata service for backup tasks", "err", err)
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (o trackedOrigin) reportFault(err error) error {
 		o.agent.working.start(func(ctx context.Context) {
 			if failed := o.agent.reportOrigin(ctx, o.store, err); failed != nil {
 				o.store.faulty.Store(false)
-				o.agent.log.Debug("cannot report a fault in a volume's origin", "volume", o.store.name, "err", failed)
+				o.agent.log.Debug("cannot report damage in the backup that a volume was restored from", "volume", o.store.name, "err", failed)
 			}
 		})
 	}
@@ -210,11 +210,11 @@ func (a *Agent) switchOrigin(ctx context.Context, f *originStore, s objstore.Sto
 	}
 	there, err := a.checker.HasOrigin(ctx, s, f.origin)
 	if !there {
-		a.log.Debug("the backup store does not have a volume's origin, so the former store is still needed", "volume", f.name, "former", f.String(), "err", err)
+		a.log.Debug("a restored volume's source is not in the new backup store, so the former one is needed", "volume", f.name, "former", f.String(), "err", err)
 		return err != nil
 	}
 	f.store.Store(&s)
-	a.log.Info("a volume now reads its origin from the new backup store", "volume", f.name, "store", s.String())
+	a.log.Info("a restored volume now fetches its remaining data from the new backup store", "volume", f.name, "store", s.String())
 	if c, _ := a.state.get(); c.Active {
 		_ = a.records.MoveOrigin(ctx, c.Generation, f.id, s.String()) // otherwise the volume's next check commits it
 	}
@@ -271,4 +271,4 @@ func (f *originStore) Put(context.Context, objstore.Key, []byte) error { return 
 // Delete implements objstore.Store.
 func (f *originStore) Delete(context.Context, objstore.Key) error { return errOriginReadOnly }
 
-var errOriginReadOnly = block.Errorf(block.Invalid, "the store of an origin is read-only")
+var errOriginReadOnly = block.Errorf(block.Invalid, "the backup store that a volume was restored from is opened read-only")

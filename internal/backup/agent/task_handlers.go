@@ -90,7 +90,7 @@ func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, vo
 			a.log.Info("deleted the backup of a volume", "volume", t.Name, "id", t.Volume)
 		}
 	default:
-		err = unableError{block.Errorf(block.Version, "this gateway does not know tasks of kind %d; upgrade it", t.Kind)}
+		err = unableError{block.Errorf(block.Version, "this gateway does not support backup tasks of kind %d; upgrade it", t.Kind)}
 	}
 	return err
 }

@@ -93,7 +93,7 @@ func (o Object) withSlot(ctx context.Context, f func() error) error {
 
 func (o Object) check(x extent) error {
 	if x.offset > o.size || x.length > o.size-x.offset {
-		return block.Errorf(block.Corrupt, "%s has %d bytes, but refers to %d bytes at offset %d", o.key, o.size, x.length, x.offset)
+		return block.Errorf(block.Corrupt, "backup object %s has only %d bytes, but refers to %d bytes at offset %d", o.key, o.size, x.length, x.offset)
 	}
 	return nil
 }

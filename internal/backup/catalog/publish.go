@@ -85,7 +85,7 @@ func (w writer) volumes(ctx context.Context, changed []record.Changed) (done []r
 		if errs[i] == nil {
 			done = append(done, record.VolumeRevision{Volume: r.Volume, Revision: r.Revision})
 		} else if err == nil {
-			err = fmt.Errorf("publishing the settings of volume %s: %w", r.Name, errs[i])
+			err = fmt.Errorf("writing the settings of volume %s to the backup store: %w", r.Name, errs[i])
 		}
 	}
 	return done, err

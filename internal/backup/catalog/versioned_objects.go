@@ -112,7 +112,7 @@ tries:
 			return nil, nil, err
 		}
 		if len(all) == 0 {
-			return nil, nil, block.Errorf(block.NotFound, "%s has nothing in %s", s.store, s.prefix)
+			return nil, nil, block.Errorf(block.NotFound, "backup store %s has no objects under %s", s.store, s.prefix)
 		}
 		for _, o := range all {
 			value = new(T)
@@ -163,7 +163,7 @@ func Describe(ctx context.Context, v view.Volume) (*Record, error) {
 		return nil, err
 	}
 	if r.ID != ID(v.ID) {
-		return nil, block.Errorf(block.Corrupt, "%s has a record of volume %v", records(v).prefix, block.VolumeID(r.ID))
+		return nil, block.Errorf(block.Corrupt, "%s contains the settings of another volume, %v", records(v).prefix, block.VolumeID(r.ID))
 	}
 	r.Fallback = skipped
 	return r, nil

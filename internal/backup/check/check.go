@@ -195,7 +195,7 @@ func (c *Checker) confirmMissing(ctx context.Context, s objstore.Store, r record
 			}
 		}
 		if absent = pending; len(absent) == 0 {
-			return block.Errorf(block.Unavailable, "some objects could not be read at the time, so the content check must be repeated")
+			return block.Errorf(block.Unavailable, "some backup objects were temporarily unreadable, so the backup's data must be verified again")
 		}
 		if err := w.pause(ctx); err != nil {
 			return err
@@ -263,7 +263,7 @@ func (w *faultTracker) confirm(ctx context.Context, s objstore.Store, faults []v
 		case now-x.since < record.LostAfter:
 			pending = append(pending, f)
 		case p == unlisted:
-			return nil, nil, block.Errorf(block.Unavailable, "%s has the object %s but does not list it", s, f.Key)
+			return nil, nil, block.Errorf(block.Unavailable, "backup store %s has the object %s but does not list it", s, f.Key)
 		default:
 			confirmed = append(confirmed, f)
 		}

@@ -241,7 +241,7 @@ func (x *inspection) compareHead(ctx context.Context) error {
 	head, end := x.record.Head, x.found.End
 	if end.Pack == head.Pack && end.Digest != head.Digest && end.Digest != 0 && head.Digest != 0 {
 		x.faults = append(x.faults, view.Fault{Key: x.key(client.NameOf(head.Pack), pack.Log),
-			Err: block.Errorf(block.Corrupt, "it is not the pack that was uploaded")})
+			Err: block.Errorf(block.Corrupt, "it is not the object that was uploaded under that name")})
 	}
 	if end.Pack.Compare(head.Pack) >= 0 || x.foreign != (record.Pack{}) || x.found.Unreadable != "" {
 		return nil
@@ -257,7 +257,7 @@ func (x *inspection) compareHead(ctx context.Context) error {
 	}
 	x.faults = append(x.faults, view.Fault{
 		Key: x.key(next, pack.Log), First: pack.Moment{Number: end.Point.Number + 1},
-		Err: block.Errorf(block.NotFound, "the history ends before pack %v, which was stored", head.Pack),
+		Err: block.Errorf(block.NotFound, "the backup ends before pack %v, although that object was uploaded", head.Pack),
 	})
 	x.needed[x.key(next, pack.Log)] = true
 	return nil

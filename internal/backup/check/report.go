@@ -85,7 +85,7 @@ func groupSizeOf(ctx context.Context, at view.Volume) (block.ByteCount, error) {
 	case s.Manifest != nil:
 		return s.Manifest.GroupSize, nil
 	case len(s.Log) == 0:
-		return 0, block.Errorf(block.NotFound, "%s has nothing of volume %v", at.Store, at.ID)
+		return 0, block.Errorf(block.NotFound, "%s has no backup of volume %v", at.Store, at.ID)
 	}
 	p, err := at.Open(ctx, reader, pack.Log, s.Log[0])
 	if err != nil {

@@ -25,7 +25,7 @@ func (c *Client) Begin(ctx context.Context, seen record.Record, b record.Begin) 
 		SeenWriter: uint64(seen.Session.Writer),
 	}}})
 	if err == nil && (r.Session.Writer != b.Writer || r.Fenced) {
-		err = block.Errorf(block.Fenced, "another session has taken over the backup of volume %s", r.Name)
+		err = block.Errorf(block.Fenced, "another upload session has taken over the backup of volume %s", r.Name)
 	}
 	return r, err
 }
@@ -80,7 +80,7 @@ func (c *Client) Unpin(ctx context.Context, id block.VolumeID, name string) erro
 func (c *Client) Acquire(ctx context.Context, g record.Generation, id block.VolumeID, compactor record.Writer) (record.Record, error) {
 	r, err := c.change(ctx, g, id, &pb.Op{Body: &pb.Op_Acquire{Acquire: &pb.Acquire{Compactor: uint64(compactor)}}})
 	if err == nil && r.Compactor != compactor {
-		err = block.Errorf(block.Fenced, "another compactor has taken over the backup of volume %s", r.Name)
+		err = block.Errorf(block.Fenced, "another process has taken over compacting the backup of volume %s", r.Name)
 	}
 	return r, err
 }

@@ -56,7 +56,7 @@ func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 		return expiry.Terms{}, err
 	}
 	if r.Generation != a.Generation || r.Epoch != a.Epoch {
-		return expiry.Terms{}, block.Errorf(block.Fenced, "another session or compactor has taken over the backup of volume %s", r.Name)
+		return expiry.Terms{}, block.Errorf(block.Fenced, "another upload or compaction has taken over the backup of volume %s", r.Name)
 	}
 	if r.Foreign != (record.Pack{}) || r.Deletion != record.NotDeleting {
 		return expiry.Terms{}, block.Errorf(block.Held, "the backup of volume %s is being deleted, or another cluster has written to it", r.Name)

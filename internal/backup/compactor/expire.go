@@ -201,7 +201,7 @@ func (s *step) raiseFloor(ctx context.Context, upTo pack.Moment) error {
 	return nil
 }
 
-var errHold = errors.New("no restore point may be dropped yet")
+var errHold = errors.New("the cluster does not allow expired restore points to be deleted yet")
 
 // expire returns which of a merge's restore points to drop. It first commits the floor, so that no
 // new snapshot or clone can pin them.

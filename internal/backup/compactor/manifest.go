@@ -75,7 +75,7 @@ func (c *Compactor) newestManifest(ctx context.Context, read pack.Name) (pack.Na
 	}
 	s, err := v.Find(ctx, c.reader)
 	if err == nil && (s.Fallback.Key != key || s.Manifest != nil && s.Manifest.Name != read) {
-		err = block.Errorf(block.Unavailable, "the manifest of volume %v changed during a compaction", v.ID)
+		err = block.Errorf(block.Unavailable, "the backup manifest of volume %v changed during a compaction", v.ID)
 	}
 	return newest.Name, err
 }
@@ -97,7 +97,7 @@ func (s *step) replaceManifest(ctx context.Context) error {
 	missing := func(f pack.File) bool { return !exists[view.Listed{Name: f.Name, Size: f.Size}] }
 	if !s.findHead() || len(s.log) == 0 || s.state.Lost != (pack.Name{}) ||
 		slices.ContainsFunc(s.m.Runs, func(r pack.Merged) bool { return slices.ContainsFunc(r.Files, missing) }) {
-		err := block.Wrap(block.Corrupt, fault.Err, "the newest manifest is unreadable, and the previous one names objects that are gone")
+		err := block.Wrap(block.Corrupt, fault.Err, "the newest backup manifest is unreadable, and the previous one names objects that are gone")
 		return errors.Join(err, s.report(ctx, fault))
 	}
 	if errors.Is(fault.Err, block.NotFound) { // listed, but not found: the next step looks again

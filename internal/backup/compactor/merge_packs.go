@@ -209,7 +209,7 @@ func (s *step) checkLinks(log []*input) error {
 	previous := s.m.LogDigest
 	for _, in := range log {
 		if !chain.Linked(previous, in.pack.FollowsDigest) {
-			return asFault(in.object, block.Errorf(block.Corrupt, "pack %v follows a different pack than the one stored under that name", in.Name))
+			return asFault(in.object, block.Errorf(block.Corrupt, "backup object %v does not continue the object that is stored before it", in.Name))
 		}
 		previous = in.pack.Digest
 	}
@@ -268,7 +268,7 @@ func (m *merge) eachGroup(ctx context.Context, visit func(*tables) error) error 
 		for i, in := range t.from {
 			tasks.Go(func() (err error) {
 				if t.all[i], err = in.object.Table(ctx, in.pack, in.pack.Part(g)); err != nil {
-					return asFault(in.object, block.Wrap(block.KindOf(err), err, "the table of group %v in %s", g, in.object.Key()))
+					return asFault(in.object, block.Wrap(block.KindOf(err), err, "the block table of group %v in %s", g, in.object.Key()))
 				}
 				return nil
 			})

@@ -25,7 +25,7 @@ type Effect struct {
 func (l *Ledger) Apply(encoded []byte) (Effect, error) {
 	op := &pb.Op{}
 	if err := proto.Unmarshal(encoded, op); err != nil {
-		return Effect{}, block.Wrap(block.Corrupt, err, "backup operation of %d bytes", len(encoded))
+		return Effect{}, block.Wrap(block.Corrupt, err, "decoding a backup operation of %d bytes", len(encoded))
 	}
 	switch b := op.GetBody().(type) {
 	case nil:
@@ -82,7 +82,7 @@ func (l *Ledger) Apply(encoded []byte) (Effect, error) {
 func (l *Ledger) checkGeneration(g record.Generation) error {
 	switch {
 	case g != l.generation:
-		return block.Errorf(block.Stale, "the backup store was changed or claimed in the meantime; try again")
+		return block.Errorf(block.Stale, "the backup store setting or its ownership changed in the meantime; try again")
 	case l.settings.Address == "":
 		return block.Errorf(block.Invalid, "the cluster has no backup store; to set one, run: sextant cluster set backup=STORE")
 	}
@@ -119,5 +119,5 @@ func (l *Ledger) applyTo(e *entry, op *pb.Op) (Effect, error) {
 	case *pb.Op_MoveOrigin:
 		return l.moveOrigin(e, b.MoveOrigin.GetAddress())
 	}
-	return Effect{}, block.Errorf(block.Invalid, "this backup operation does not belong in the log")
+	return Effect{}, block.Errorf(block.Invalid, "this backup operation is not one that the Raft log may contain")
 }

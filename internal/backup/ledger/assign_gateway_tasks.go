@@ -143,7 +143,7 @@ func (s *Scheduler) Confirmed(env *Env, g record.Generation, t record.Token) {
 // NeedToken.
 func (s *Scheduler) MayAcquire(env *Env, id block.VolumeID) error {
 	if e := env.Ledger.entries[id]; e != nil && s.inUse(env, e) {
-		return block.Errorf(block.Held, "a gateway has volume %s, and compacts its backup", e.label())
+		return block.Errorf(block.Held, "volume %s is attached, so only its gateway may compact its backup", e.label())
 	}
 	return s.NeedToken(env)
 }

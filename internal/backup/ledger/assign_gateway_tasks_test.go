@@ -35,7 +35,7 @@ func TestK33DetachedVolumeOwesAnUpload(t *testing.T) {
 	w.wantTasks("g2", record.TaskUpload)
 	w.wantHealth("", "")
 	w.pass(40 * time.Second) // g1 has died
-	w.wantHealth("start a gateway of this version, or run: sextant backup flush v1", "")
+	w.wantHealth("start a gateway that runs this release, or run: sextant backup flush v1", "")
 	w.wantTasks("g2", record.TaskUpload, 1)
 	w.wantTasks("g3", record.TaskUpload)
 

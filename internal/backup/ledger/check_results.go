@@ -29,7 +29,7 @@ func (l *Ledger) found(volumes []block.VolumeID, more bool) {
 func (l *Ledger) checked(e *entry, c *pb.Check) error {
 	end, epoch := record.HeadFromPB(c.GetEnd()), block.VolumeEpoch(c.GetEpoch())
 	if max(epoch, end.Pack.Epoch) > block.MaxVolumeEpoch {
-		return block.Errorf(block.Invalid, "the check of volume %s names an epoch that cannot exist", e.label())
+		return block.Errorf(block.Invalid, "the result of checking the backup of volume %s has an epoch that is out of range", e.label())
 	}
 	adopting, unchanged := e.Adopted != l.generation, record.Revision(c.GetRevision()) == e.Revision
 	if adopting {
@@ -233,7 +233,7 @@ func (e *entry) repaired(upTo record.DamageNumber) {
 
 func (l *Ledger) moveOrigin(e *entry, address string) (Effect, error) {
 	if address == "" || len(address) > metadata.MaxText {
-		return Effect{}, block.Errorf(block.Invalid, "the origin of volume %s needs an address of 1 to %d bytes", e.label(), metadata.MaxText)
+		return Effect{}, block.Errorf(block.Invalid, "the backup that volume %s was restored from needs an address of 1 to %d bytes", e.label(), metadata.MaxText)
 	}
 	e.OriginElsewhere = false
 	return Effect{OriginStore: address}, nil

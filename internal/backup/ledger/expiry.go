@@ -58,11 +58,11 @@ func (l *Ledger) compactBy(e *entry, date time.Time) {
 // may expire until then (K37).
 func (l *Ledger) checkPinsKnown(e *entry) error {
 	if !l.adopted() && !mutant.On(mutant.ExpireBeforePinsRebuilt) {
-		return block.Errorf(block.Behind, "nothing expires until gateways have checked every backup in the store; try again later")
+		return block.Errorf(block.Behind, "no restore point expires until gateways have checked every backup in the store; try again later")
 	}
 	for _, id := range l.unreadable.sorted() {
 		if other := l.entries[id]; other == e || slices.Contains(other.Sources, e.Volume) {
-			return block.Errorf(block.Held, "nothing of volume %s expires while the backup of volume %s cannot be read: %s", e.label(), other.label(), other.Unreadable)
+			return block.Errorf(block.Held, "no backup of volume %s expires while that of volume %s cannot be read: %s", e.label(), other.label(), other.Unreadable)
 		}
 	}
 	return nil
@@ -71,7 +71,7 @@ func (l *Ledger) checkPinsKnown(e *entry) error {
 func (l *Ledger) acquire(e *entry, compactor record.Writer) error {
 	switch {
 	case compactor == 0:
-		return block.Errorf(block.Invalid, "a compactor needs a nonzero writer ID")
+		return block.Errorf(block.Invalid, "a request to compact a backup must have a nonzero writer ID")
 	case e.Compactor == compactor: // the same request again
 		return nil
 	case e.Deletion != record.NotDeleting:
@@ -101,7 +101,7 @@ func (l *Ledger) mayChangeHistory(e *entry) error {
 // checkEpoch fails with Fenced unless the compactor with this epoch is still the current one.
 func (e *entry) checkEpoch(epoch block.VolumeEpoch) error {
 	if epoch != e.Epoch || epoch < e.Opened || e.Compactor == 0 && !e.running() {
-		return block.Errorf(block.Fenced, "epoch %d was fenced, and may no longer compact the backup of volume %s", epoch, e.label())
+		return block.Errorf(block.Fenced, "the process with epoch %d was fenced, and may no longer compact the backup of volume %s", epoch, e.label())
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func (e *entry) checkEpoch(epoch block.VolumeEpoch) error {
 func (l *Ledger) MayRaiseFloor(g record.Generation, id block.VolumeID, epoch block.VolumeEpoch, upTo block.MomentNumber) (changes bool, err error) {
 	e, err := l.find(id)
 	if err != nil || g != l.generation {
-		return false, block.Errorf(block.Fenced, "epoch %d was fenced, and may no longer compact the backup of volume %s", epoch, id)
+		return false, block.Errorf(block.Fenced, "the process with epoch %d was fenced, and may no longer compact the backup of volume %s", epoch, id)
 	}
 	if err := e.checkEpoch(epoch); err != nil {
 		return false, err
@@ -120,7 +120,7 @@ func (l *Ledger) MayRaiseFloor(g record.Generation, id block.VolumeID, epoch blo
 		return false, err
 	}
 	if upTo > e.Head.Point.Number {
-		return false, block.Errorf(block.Behind, "restore point %d of volume %s is not committed yet", upTo, e.label())
+		return false, block.Errorf(block.Behind, "restore point %d of volume %s is not yet recorded as uploaded", upTo, e.label())
 	}
 	return upTo > e.Floor, l.checkPinsKnown(e)
 }
@@ -182,7 +182,7 @@ func (l *Ledger) mayDelete(e *entry, why record.Deletion, today time.Time) error
 func (l *Ledger) beginDelete(e *entry, why record.Deletion) error {
 	switch {
 	case why == record.NotDeleting || why > record.Requested:
-		return block.Errorf(block.Invalid, "a deletion needs a reason")
+		return block.Errorf(block.Invalid, "a request to delete a backup must say whether it is automatic or an operator's")
 	case why == record.Automatic && (e.Deletion == record.NotDeleting || l.expiryDate().Before(e.DeleteAt)):
 		return block.Errorf(block.Invalid, "the backup of volume %s is not due for deletion", e.label())
 	case e.Deletion != record.NotDeleting:

@@ -23,7 +23,7 @@ const (
 	// maxDateLag is how far the committed date may lag before status explains why nothing expires.
 	maxDateLag = 30 * 24 * time.Hour
 
-	startGateway = "start a gateway of this version; it does this work automatically"
+	startGateway = "start a gateway that runs this release; it does this work automatically"
 	checkStore   = "gateways keep retrying; to test the store, run on a gateway's machine: `sextant backup check`"
 )
 
@@ -152,11 +152,11 @@ func (s *Scheduler) ownershipHealth(env *Env, add addProblem) {
 				"if this cluster has no backup, run: `sextant cluster set backup=none`")
 	case record.Claiming:
 		add(metadata.ProblemBackupOwnership, false,
-			withDetail("the store has yet to be claimed, and nothing is backed up until then", s.lastError(taskKey{kind: record.TaskClaim})),
+			withDetail("this cluster has yet to take ownership of the store, and nothing is backed up until then", s.lastError(taskKey{kind: record.TaskClaim})),
 			"wait for a running gateway to claim it, or run: `sextant backup claim`")
 	case record.Conflict:
 		add(metadata.ProblemBackupOwnership, false,
-			"another cluster with this cluster's id, such as a copy for a drill, is using "+l.settings.Address+"; no new uploads begin, and nothing is deleted",
+			"another cluster with this cluster's id, such as a copy for a recovery test, is using "+l.settings.Address+"; no new uploads begin, and nothing is deleted",
 			"if this is the copy, give it another prefix: `sextant cluster set backup=STORE`; otherwise stop the copy, then run: `sextant backup claim`")
 	case record.Owned:
 	}
@@ -256,7 +256,7 @@ func (s *Scheduler) overdueHealth(env *Env, e *entry, r *report) {
 		if !capable && e.volume.Keys != nil {
 			flush = "no running gateway has the keys; run: `sextant backup flush VOLUME --with KEY`"
 		} else if !capable {
-			flush = "start a gateway of this version, or run: `sextant backup flush VOLUME`"
+			flush = "start a gateway that runs this release, or run: `sextant backup flush VOLUME`"
 		}
 		lenient := e.Unproven && (!capable || upgrading && !e.ClosedAt.After(l.generationAt))
 		r.add(finding{lenient, "the store may lack the last writes of detached %s", flush}, e, s.lastError(upload))

@@ -63,7 +63,7 @@ func highestToken(seen []record.Token) (n record.TokenNumber, err error) {
 		n = max(n, t.Number)
 	}
 	if n > maxNumber {
-		return 0, block.Errorf(block.Invalid, "the store has a token with the number %d, which is too high to be valid; delete that object", n)
+		return 0, block.Errorf(block.Invalid, "the backup store has an ownership token with the number %d, which is too high to be valid; delete that object", n)
 	}
 	return n, nil
 }
@@ -125,9 +125,9 @@ func (l *Ledger) confirm(t record.Token, seen []record.Token) error {
 	case err != nil:
 		return err
 	case written && !l.knows(t):
-		return block.Errorf(block.Stale, "token %d was not issued by this cluster", t.Number)
+		return block.Errorf(block.Stale, "the backup store's ownership token %d was not issued by this cluster", t.Number)
 	case written && !slices.Contains(seen, t):
-		return block.Errorf(block.Behind, "the store does not list token %d, which was just written", t.Number)
+		return block.Errorf(block.Behind, "the backup store does not list ownership token %d, which was just written", t.Number)
 	}
 	l.detectConflict(seen, newest)
 	if !written || t.Number < l.confirmed.Number {
@@ -148,7 +148,7 @@ func (l *Ledger) claim(seen []record.Token, revision record.Revision) error {
 	case err != nil:
 		return err
 	case revision > maxNumber:
-		return block.Errorf(block.Invalid, "the store has a catalog with the revision %d, which is too high to be valid; delete that object", revision)
+		return block.Errorf(block.Invalid, "the backup store has a catalog with the revision %d, which is too high to be valid; delete that object", revision)
 	}
 	l.ownership = record.Owned
 	l.last = max(l.last, newest)
@@ -171,7 +171,7 @@ func (l *Ledger) checkOwned() error {
 	case record.Conflict:
 		return block.Errorf(block.Held, "another cluster is using the backup store; stop it, then run: sextant backup claim")
 	case record.Claiming:
-		return block.Errorf(block.Behind, "the backup store has yet to be claimed; a gateway does that, or run: sextant backup claim")
+		return block.Errorf(block.Behind, "this cluster does not own the backup store yet; wait for a gateway to claim it, or run: sextant backup claim")
 	case record.Recovered:
 	}
 	return block.Errorf(block.Held, "the backup has been stopped since the metadata was recovered; to resume it, run: sextant cluster set backup=STORE")

@@ -120,7 +120,7 @@ func (in *Loader) loadRecord(p *pb.Record) error {
 	}
 	for i, o := range e.Origins {
 		if slices.ContainsFunc(e.Origins[:i], func(x record.Origin) bool { return x.Volume == o.Volume && x.Point.Number == o.Point.Number }) {
-			return block.Errorf(block.Corrupt, "the backup record of volume %s has an origin twice", e.Volume)
+			return block.Errorf(block.Corrupt, "the backup record of volume %s lists the same source restore point twice", e.Volume)
 		}
 		l.indexOrigin(e.Volume, o)
 	}

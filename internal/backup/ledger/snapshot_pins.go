@@ -39,11 +39,11 @@ func (l *Ledger) mayPin(e *entry, p record.Point, exact bool) error {
 	case l.isPinned(e, p.Number):
 		return nil
 	case p.Number <= e.Floor && e.Floor > 0 || p.Time.Before(e.FloorTime):
-		return block.Errorf(block.NotFound, "that restore point of volume %s is older than keep-seconds, so it can no longer get a snapshot or a clone", e.label())
+		return block.Errorf(block.NotFound, "that restore point of volume %s is older than the keep-seconds setting, too old for a snapshot or clone", e.label())
 	case exact && p.Number > head.Number && !mutant.On(mutant.PinBeyondHead):
-		return block.Errorf(block.Behind, "restore point %d of volume %s is not committed yet; try again", p.Number, e.label())
+		return block.Errorf(block.Behind, "restore point %d of volume %s is not yet recorded as uploaded; try again", p.Number, e.label())
 	case exact && p.Number == head.Number && !p.Matches(head):
-		return block.Errorf(block.NotFound, "restore point %d of volume %s was cut off by a takeover", p.Number, e.label())
+		return block.Errorf(block.NotFound, "restore point %d of volume %s was discarded when another gateway took over", p.Number, e.label())
 	}
 	if r := l.view(e); len(r.Pinned()) >= record.MaxPins {
 		return block.Errorf(block.NoSpace, "volume %s has %d restore points that snapshots, clones or the backups of deleted clones need: delete some first",
@@ -63,7 +63,7 @@ func (l *Ledger) Pin(id block.VolumeID, name string, p record.Point, exact bool)
 	}
 	switch s, exists := e.Snapshot(name); {
 	case p.Number == 0:
-		return block.Errorf(block.Invalid, "snapshot %s of volume %s names no restore point", name, e.label())
+		return block.Errorf(block.Invalid, "snapshot %s of volume %s does not refer to a restore point", name, e.label())
 	case exists && s.Point.Matches(p): // the same request again
 		return nil
 	case exists:

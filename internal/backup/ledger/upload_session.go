@@ -28,7 +28,7 @@ func (e *entry) freshEpoch(least, above block.VolumeEpoch) (block.VolumeEpoch, e
 	}
 	used := max(e.Epoch, above, e.Opened)
 	if used >= block.MaxVolumeEpoch-1 {
-		return 0, block.Errorf(block.NoSpace, "the backup of volume %s has used up its epochs; copy the volume to a new one", e.label())
+		return 0, block.Errorf(block.NoSpace, "the backup of volume %s has reached the highest possible epoch number; copy the volume to a new one", e.label())
 	}
 	return used + 1, nil
 }
@@ -81,7 +81,7 @@ func (l *Ledger) mayBegin(e *entry, seen record.Pack, seenWriter record.Writer, 
 	case e.Foreign != (record.Pack{}):
 		return block.Errorf(block.Held, "another cluster has written to the backup of volume %s; stop it, then run: sextant backup claim", e.label())
 	case seen != e.Head.Pack:
-		return block.Errorf(block.Stale, "the head of the backup of volume %s has moved to %v", e.label(), e.Head.Pack)
+		return block.Errorf(block.Stale, "the backup of volume %s has advanced in the meantime, and now ends at pack %v", e.label(), e.Head.Pack)
 	case seenWriter != e.Session.Writer: // that session may have stored packs that the sender has not seen
 		return block.Errorf(block.Stale, "another backup session of volume %s has begun", e.label())
 	case verdict == record.Followable, anywhere && b.Follows.Pack == (record.Pack{}), anywhere && verdict == record.Behind:
@@ -89,7 +89,7 @@ func (l *Ledger) mayBegin(e *entry, seen record.Pack, seenWriter record.Writer, 
 	case b.Reset && verdict != record.Foreign:
 		return nil
 	}
-	return block.Errorf(block.Invalid, "a session of volume %s may not follow pack %v: the head is %v", e.label(), b.Follows.Pack, e.Head.Pack)
+	return block.Errorf(block.Invalid, "an upload of volume %s cannot continue from pack %v: its backup ends at pack %v", e.label(), b.Follows.Pack, e.Head.Pack)
 }
 
 // raiseHead moves the head forward to h, if that is later.
@@ -153,7 +153,7 @@ func (l *Ledger) accepts(r record.Report) (*entry, error) {
 	case e == nil || r.Generation != l.generation || !e.running() || e.Session != r.Session:
 		return nil, block.Errorf(block.Fenced, "the backup session of volume %s at epoch %d has ended", r.Volume, r.Session.Epoch)
 	case r.Head.Pack.Compare(e.Head.Pack) >= 0 && r.Head.Pack != e.Head.Pack && r.Head.Pack.Session() != r.Session:
-		return nil, block.Errorf(block.Invalid, "the backup session of volume %s did not write pack %v", e.label(), r.Head.Pack)
+		return nil, block.Errorf(block.Invalid, "the backup session of volume %s reported pack %v, which it did not upload", e.label(), r.Head.Pack)
 	}
 	return e, nil
 }
@@ -188,7 +188,7 @@ func (l *Ledger) advance(e *entry, seen record.Pack, opened block.VolumeEpoch, h
 	case e.Deletion != record.NotDeleting:
 		return block.Errorf(block.NotFound, "the backup of volume %s is being deleted", e.label())
 	case l.judgePack(e, h.Pack) != record.Followable, h.Pack != e.Head.Pack && e.legacyMayCutOff(h.Pack):
-		return block.Errorf(block.Invalid, "pack %v of volume %s does not continue the history that ends at %v", h.Pack, e.label(), e.Head.Pack)
+		return block.Errorf(block.Invalid, "uploaded pack %v of volume %s does not continue its backup, which ends at pack %v", h.Pack, e.label(), e.Head.Pack)
 	}
 	l.raiseHead(e, h)
 	return nil

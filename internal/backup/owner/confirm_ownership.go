@@ -17,7 +17,7 @@ import (
 const relistEvery = 5 * time.Second
 
 // errSuperseded means that another round has finished, or a new generation has begun, during this one.
-var errSuperseded = block.Errorf(block.Stale, "the backup's state changed while its store was checked")
+var errSuperseded = block.Errorf(block.Stale, "the cluster's backup state changed while ownership of the store was being confirmed")
 
 // Gate confirms that the cluster owns its store by running token rounds (list, write a token, list
 // again), one at a time. It is safe for concurrent use.
@@ -50,7 +50,7 @@ func OwnershipError(c record.Cluster) error {
 		return block.Errorf(block.Held,
 			"the backup is stopped because the metadata service was recovered from an older state. To resume it, run: sextant cluster set backup=ADDRESS")
 	case record.Claiming:
-		return block.Errorf(block.Held, "the backup is stopped until a gateway has claimed the store %s. To do that now, run: sextant backup claim", c.Address)
+		return block.Errorf(block.Held, "the backup is stopped until a gateway takes ownership of the store %s. To do that now, run: sextant backup claim", c.Address)
 	default:
 		return block.Errorf(block.Held, "a copy of this cluster also writes to %s, so no upload is started and nothing is deleted. "+
 			"Stop the copy or give it another backup address, then run this in the cluster that you keep: sextant backup claim", c.Address)
@@ -151,7 +151,7 @@ func (g *Gate) round(ctx context.Context, s objstore.Store, c record.Cluster) (r
 		return token == (record.Token{}) || slices.Contains(seen, token) || len(seen) == tokensListed && !missing(token, seen)
 	})
 	if errors.Is(err, block.NotFound) {
-		return c, block.Errorf(block.Unavailable, "%s accepted the object %s but does not list it", s, tokenKey(c.ID, token))
+		return c, block.Errorf(block.Unavailable, "backup store %s accepted the object %s but does not list it", s, tokenKey(c.ID, token))
 	}
 	if err != nil {
 		return c, err
@@ -196,7 +196,7 @@ func (g *Gate) lost(ctx context.Context, s objstore.Store, c record.Cluster) err
 	key := tokenKey(c.ID, c.Confirmed)
 	switch _, err := s.Get(ctx, key, 0, 1); {
 	case err == nil, errors.Is(err, block.Corrupt), errors.Is(err, objstore.ErrArchived): // Corrupt: it is empty
-		return block.Errorf(block.Unavailable, "%s has the object %s but does not list it", s, key)
+		return block.Errorf(block.Unavailable, "backup store %s has the object %s but does not list it", s, key)
 	case !errors.Is(err, block.NotFound):
 		return err
 	}

@@ -36,7 +36,7 @@ func readCatalog(ctx context.Context, s objstore.Store, cluster block.ClusterID)
 	case errors.Is(err, block.NotFound):
 		return storedCatalog{}, nil
 	case errors.Is(err, block.Corrupt):
-		return storedCatalog{damage: block.Wrap(block.Corrupt, err, "the backup has no readable catalog, so a missing volume would go unnoticed")}, nil
+		return storedCatalog{damage: block.Wrap(block.Corrupt, err, "the backup has no readable list of volumes, so a missing volume would go unnoticed")}, nil
 	case err != nil:
 		return storedCatalog{}, err
 	}
@@ -45,7 +45,7 @@ func readCatalog(ctx context.Context, s objstore.Store, cluster block.ClusterID)
 		all.entries[block.VolumeID(found.Volumes[i].ID)] = &found.Volumes[i]
 	}
 	if found.Fallback != nil {
-		all.damage = block.Wrap(block.Corrupt, found.Fallback, "an older catalog was used")
+		all.damage = block.Wrap(block.Corrupt, found.Fallback, "an older list of volumes was used")
 	}
 	return all, nil
 }

@@ -66,9 +66,9 @@ func (c *Client) AddHolderToPredecessors(ctx context.Context, v metadata.Volume,
 	for _, e := range all {
 		switch _, failed := c.addHolder(ctx, e, h, clusterLost); {
 		case failed == nil:
-			c.notify("the new holder can also open the backup and snapshots of its predecessor %s", describe(e.Name, e.At.ID))
+			c.notify("the new key holder can also open the backup and snapshots of the replaced volume %s", describe(e.Name, e.At.ID))
 		case !errors.Is(failed, block.Exists):
-			c.warn("the new holder cannot open the backup and snapshots of its predecessor %s: %v\n"+
+			c.warn("the new key holder cannot open the backup and snapshots of the replaced volume %s: %v\n"+
 				"To change that, run: sextant volume key add %v HOLDER --with KEY", e.Name, failed, e.At.ID)
 		}
 	}
@@ -124,7 +124,7 @@ func (c *Client) mayChangeKeys(ctx context.Context, e encryptedBackup, clusterLo
 	case e.present && e.volume.Deleting:
 		return block.Errorf(block.Held, "it is in the trash, and must be undeleted or permanently deleted first")
 	case e.present:
-		return block.Errorf(block.Held, "it still exists, and has its own holders")
+		return block.Errorf(block.Held, "it still exists, and has its own key holders")
 	case e.At.Cluster != own && !clusterLost:
 		return block.Errorf(block.Held, "it belongs to cluster %v; add --cluster-lost if that cluster is permanently lost", e.At.Cluster)
 	}
@@ -148,9 +148,9 @@ func (c *Client) WarnAboutPredecessorKeys(ctx context.Context, v metadata.Volume
 		switch shared := slices.ContainsFunc(v.Keys.Holders, func(h metadata.KeyHolder) bool { return h.Name != "passphrase" && holds(h) }); {
 		case !holds(removed):
 		case shared:
-			c.warn("the removed holder can still open the backup and snapshots of its predecessor %s", describe(e.Name, e.At.ID))
+			c.warn("the removed key holder can still open the backup and snapshots of the replaced volume %s", describe(e.Name, e.At.ID))
 		default:
-			c.warn("the backup and snapshots of its predecessor %s may open only with the removed key.\nBefore you destroy that key, run: "+
+			c.warn("the backup and snapshots of the replaced volume %s may open only with the removed key.\nBefore you destroy that key, run: "+
 				"sextant volume key add %v HOLDER --with KEY", e.Name, e.At.ID)
 		}
 	}

@@ -250,7 +250,7 @@ type earlierError struct {
 }
 
 func (e *earlierError) Error() string {
-	return fmt.Sprintf("%v; an earlier volume covers that time: use its id, %v, instead of the name", e.cause, e.volume.At.ID)
+	return fmt.Sprintf("%v; an earlier volume of that name covers that time: use its id, %v, instead of the name", e.cause, e.volume.At.ID)
 }
 
 func (e *earlierError) Unwrap() error { return e.cause }
@@ -261,7 +261,7 @@ func forRollback(err error) error {
 	if !errors.As(err, &e) {
 		return err
 	}
-	return fmt.Errorf("%w; an earlier volume covers that time. "+
+	return fmt.Errorf("%w; an earlier volume of that name covers that time. "+
 		"Restore it, and then swap the names with 'sextant volume rename': sextant volume restore %v NEW --time %s",
 		e.cause, e.volume.At.ID, e.time.UTC().Format(time.RFC3339Nano))
 }

@@ -363,7 +363,7 @@ func (r *clusterRestore) withoutData(v *catalog.Volume, j *ClusterVolume) error 
 	case v.Deleted:
 		j.Skipped = "it was deleted, and the backup has no data for it"
 	case strings.HasSuffix(v.Name, metadata.UnfinishedName):
-		j.Skipped = "it was an unfinished restore"
+		j.Skipped = "it was left over from an unfinished restore"
 	case s.Empty:
 	case v.Record != nil && v.Record.Origin != nil:
 		o := v.Record.Origin

@@ -281,7 +281,7 @@ func TestK40RestoreClusterReportsEachFault(t *testing.T) {
 		"record damaged":   {func(l *lostCluster) { l.truncate(l.newest(1, "record/")) }, both, "admits no clients", true},
 		"record lost":      {func(l *lostCluster) { l.lose(l.newest(1, "record/")) }, both, "admits no clients", true},
 		"access list lost": {func(l *lostCluster) { l.lose(l.newest(1, "access/")) }, both, "access list is missing", true},
-		"catalog damaged":  {func(l *lostCluster) { l.truncate(l.newest(0, "catalog/")) }, both, "an older catalog was used", false},
+		"catalog damaged":  {func(l *lostCluster) { l.truncate(l.newest(0, "catalog/")) }, both, "an older list of volumes was used", false},
 		"directory lost": {func(l *lostCluster) {
 			for _, directory := range []string{"log/", "log/", "record/", "record/", "access/", "access/"} {
 				l.lose(l.newest(1, directory))
@@ -332,7 +332,7 @@ func TestRestoreClusterWithoutACatalog(t *testing.T) {
 	_, _, err := l.restore(restore.ClusterOptions{}, "db-until=1.1 db-until=3.1 db=2.1")
 	testutil.Must(t, err)
 	_, _, err = l.restore(restore.ClusterOptions{Settings: true}, "")
-	wantError(t, err, block.NotFound, "no readable catalog")
+	wantError(t, err, block.NotFound, "no readable list of volumes")
 
 	newWriter(t, l.store, block.ClusterID{9}, block.VolumeID{9}, "other").write(second(1))
 	_, _, err = l.restore(restore.ClusterOptions{}, "")

@@ -86,7 +86,7 @@ func (s *stream) dialMember(id metadata.MemberID, at string, timeout time.Durati
 	}
 	if id != "" && peerID != id {
 		c.Close()
-		return nil, block.Errorf(block.Unavailable, "raft address %s: member %s answers, not %s", at, peerID, id)
+		return nil, block.Errorf(block.Unavailable, "raft address %s is wrong: member %s answers there instead of member %s", at, peerID, id)
 	}
 	return c, nil
 }

@@ -226,7 +226,7 @@ func TestDamagedSnapshotIsNamed(t *testing.T) {
 	if err := os.WriteFile(file(t, cfg.Dir, "snapshots/"+newest.ID+"/state.bin"), []byte("?"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryStart(within(t), cfg); !errors.Is(err, block.Corrupt) || !strings.Contains(err.Error(), cfg.Dir+": a snapshot cannot be read") {
+	if _, err := tryStart(within(t), cfg); !errors.Is(err, block.Corrupt) || !strings.Contains(err.Error(), cfg.Dir+": a Raft snapshot cannot be read") {
 		t.Fatalf("with a damaged snapshot: %v", err)
 	}
 }

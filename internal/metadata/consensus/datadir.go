@@ -117,7 +117,7 @@ func (id *identity) check(dir string, member metadata.MemberID) error {
 		return block.Errorf(block.Version, "metadata directory %s has format %d, but this program supports up to %d: install a newer Sextant",
 			dir, id.Format, Format)
 	case id.Format == 0:
-		return block.Errorf(block.Corrupt, "metadata directory %s has no format in %s", dir, identityFile)
+		return block.Errorf(block.Corrupt, "metadata directory %s has no format version in %s", dir, identityFile)
 	case id.Member != member:
 		return block.Errorf(block.Mismatch, "metadata directory %s belongs to member %s, not %s: start it with that --id, or use another directory",
 			dir, id.Member, member)
@@ -128,7 +128,7 @@ func (id *identity) check(dir string, member metadata.MemberID) error {
 	}
 	instance, err := hex.DecodeString(id.Instance)
 	if err != nil || len(instance) != len(id.instance) {
-		return block.Errorf(block.Corrupt, "metadata directory %s: invalid instance %q in %s", dir, id.Instance, identityFile)
+		return block.Errorf(block.Corrupt, "metadata directory %s: invalid instance id %q in %s", dir, id.Instance, identityFile)
 	}
 	copy(id.instance[:], instance)
 	return nil

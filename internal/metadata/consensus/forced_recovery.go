@@ -340,7 +340,7 @@ func (inv *inventory) checkPosition(known metadata.Position) error {
 		return nil
 	}
 	return block.Errorf(block.Mismatch,
-		"%s has seen log position %v committed, which is later than %v. "+
+		"%s has seen Raft log position %v committed, which is later than %v. "+
 			"Start the member with the newest directory. If all newer directories are lost, restart this member "+
 			"with --accept-older %v",
 		inv.mu.source, inv.mu.floor, known, inv.mu.floor)

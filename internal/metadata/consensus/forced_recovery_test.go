@@ -183,7 +183,7 @@ func TestD8InventoryWaitsForAllNodes(t *testing.T) {
 		t.Errorf("all have listed, and it waits: %s, %v", why, err)
 	}
 	if err := c.checkPosition(position(4, 16)); !errors.Is(err, block.Mismatch) ||
-		!strings.Contains(err.Error(), "node a1 has seen log position 4.17") || !strings.Contains(err.Error(), "--accept-older 4.17") {
+		!strings.Contains(err.Error(), "node a1 has seen Raft log position 4.17") || !strings.Contains(err.Error(), "--accept-older 4.17") {
 		t.Errorf("more was seen than is accepted: %v", err)
 	}
 	if err := c.checkPosition(position(4, 17)); err != nil {

@@ -83,7 +83,7 @@ func (c *leaderCheck) confirm(ctx context.Context, servers []raft.Server, self m
 		case yes >= quorum && own == 1:
 			return nil
 		case yes+open < quorum || own == 0:
-			return block.Errorf(block.Unavailable, "only %d of %d voters follow it", yes, own+len(others))
+			return block.Errorf(block.Unavailable, "only %d of %d voting members accept it as the leader", yes, own+len(others))
 		}
 		changed := c.mu.changed
 		c.mu.Unlock()
@@ -93,7 +93,7 @@ func (c *leaderCheck) confirm(ctx context.Context, servers []raft.Server, self m
 		}
 		c.mu.Lock()
 		if ctx.Err() != nil {
-			return block.Errorf(block.Unavailable, "only %d of %d voters confirmed it in time", yes, own+len(others))
+			return block.Errorf(block.Unavailable, "only %d of %d voting members confirmed its leadership in time", yes, own+len(others))
 		}
 	}
 }
@@ -161,7 +161,7 @@ func (n *Node) sendHeartbeat(to raft.Server, term uint64) error {
 		return block.Wrap(block.Unavailable, err, "voter %s", to.ID)
 	}
 	if !r.Success || r.Term != term {
-		return block.Errorf(block.Stale, "voter %s is in term %d", to.ID, r.Term)
+		return block.Errorf(block.Stale, "voting member %s is in Raft term %d", to.ID, r.Term)
 	}
 	return nil
 }

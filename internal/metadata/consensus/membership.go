@@ -73,7 +73,7 @@ func (n *Node) Join(ctx context.Context, req *pb.JoinRequest) error {
 			"member %s belongs to cluster %s, but this is cluster %s: "+
 				"check the --join address and the --data directory", m.ID, cluster, n.id.cluster)
 	case req.GetFormat() == 0 || req.GetFormat() > Format:
-		return block.Errorf(block.Version, "member %s has format %d, but this member supports 1 to %d: install a newer Sextant here first",
+		return block.Errorf(block.Version, "member %s has data format %d, but this member supports 1 to %d: install a newer Sextant here first",
 			m.ID, req.GetFormat(), Format)
 	}
 	if err := state.CheckMember(m); err != nil {
@@ -128,7 +128,7 @@ func (n *Node) addMember(ctx context.Context, m metadata.Member, again, nonvoter
 	}
 	conn.Close()
 	if answered != m.ID {
-		return block.Errorf(block.Unavailable, "member %s answers on the raft address %s of member %s", answered, m.RaftAddress, m.ID)
+		return block.Errorf(block.Unavailable, "member %s answers at the Raft address %s, which should belong to member %s", answered, m.RaftAddress, m.ID)
 	}
 	if _, err := n.Propose(ctx, upsertMember(m)); err != nil {
 		return err

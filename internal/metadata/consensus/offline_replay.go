@@ -21,7 +21,7 @@ func readRoster(self metadata.MemberID, logs raft.LogStore, snapshots raft.Snaps
 	}
 	if found.gap > 0 {
 		return r, block.Errorf(block.Corrupt,
-			"a snapshot cannot be read, and the log lacks entry %d. Keep the directory. "+
+			"a Raft snapshot cannot be read, and the log lacks entry %d. Keep the directory. "+
 				"If other members are running, treat this disk as lost: "+
 				"remove this member, and start it on an empty directory with --join. "+
 				"If the directories of all members are lost, start on an empty one with --accept-older 0.0 to "+

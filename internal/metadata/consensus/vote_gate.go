@@ -157,7 +157,7 @@ func (g *voteGate) awaitedLocked(end metadata.Position) string {
 		case o.leads:
 			return fmt.Sprintf("member %s is the leader, and must bring this one up to date first", id)
 		case end.Less(*o.end):
-			return fmt.Sprintf("this member's log ends at %v, but that of member %s ends at %v", end, id, *o.end)
+			return fmt.Sprintf("this member's Raft log ends at %v, but that of member %s ends at %v", end, id, *o.end)
 		default:
 			reported++
 		}

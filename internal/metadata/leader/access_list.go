@@ -64,7 +64,7 @@ func (ld *Leader) checkNoClientCutOff(ctx context.Context, v metadata.Volume, ch
 		return err
 	}
 	if cut := ld.mem.clientsCutOffBy(v, after); len(cut) > 0 {
-		return block.Errorf(block.Held, "clients of volume %s would be cut off: %s", v.Name, strings.Join(cut, ", "))
+		return block.Errorf(block.Held, "clients of volume %s would be disconnected: %s", v.Name, strings.Join(cut, ", "))
 	}
 	return nil
 }

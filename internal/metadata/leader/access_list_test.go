@@ -84,7 +84,7 @@ func TestC9SpareProtectsConnectedClients(t *testing.T) {
 	web1, web2, local := metadata.Allowed{Client: "web1"}, metadata.Allowed{Client: "web2"}, metadata.Allowed{Client: metadata.LocalClients, ReadOnly: true}
 	refused := func(err error, want string) {
 		t.Helper()
-		if !errors.Is(err, block.Held) || !strings.HasSuffix(err.Error(), "would be cut off: "+want) {
+		if !errors.Is(err, block.Held) || !strings.HasSuffix(err.Error(), "would be disconnected: "+want) {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}

@@ -145,7 +145,7 @@ func (ld *Leader) commitRestorePoint(ctx context.Context, v metadata.Volume, tak
 	}}}, nil)
 	switch {
 	case errors.Is(err, block.Stale):
-		return ld.raft.Redirect("saw the backup change while a restore point was taken")
+		return ld.raft.Redirect("found that the backup changed while a restore point was being taken")
 	case errors.Is(err, block.Invalid):
 		return nil // the gateway uses a store that is not in the cluster's settings
 	}

@@ -96,7 +96,7 @@ func (ld *Leader) ChangeBackup(ctx context.Context, op *backuppb.Op, admin bool)
 		r, ok := v.env.Ledger.Record(id)
 		switch {
 		case op.GetRaiseFloor() != nil && (!ok || uint64(cluster.Generation) != op.GetGeneration()):
-			return block.Errorf(block.Fenced, "the backup of volume %s has a new owner", id) // the pins may be incomplete
+			return block.Errorf(block.Fenced, "the backup of volume %s changed ownership during the compaction", id) // the pins may be incomplete
 		case ok:
 			reply.Record = r.PB()
 		case op.GetSync() != nil:

@@ -80,7 +80,7 @@ func (b *backupReports) list() (all []metadata.BackupTrouble) {
 func (ld *Leader) BeginBackup(ctx context.Context, gateway, dir string) error {
 	ld.beginBackupMu.Lock()
 	defer ld.beginBackupMu.Unlock()
-	begun := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s has begun it in %s", gateway, dir)
+	begun := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s has started the backup in %s", gateway, dir)
 	var (
 		texts  setting.Texts
 		events []metadata.Event

@@ -128,7 +128,7 @@ func (ld *Leader) runPeriodic(ctx context.Context) {
 		ld.growVolumes(ctx, grown)
 		ld.commitEvents(ctx)
 		if err := ld.saveGateways(ctx); err != nil && ctx.Err() == nil {
-			ld.log.Warn("cannot commit the list of gateways", "err", err)
+			ld.log.Warn("cannot record the list of gateways in the Raft log", "err", err)
 		}
 	})
 }
@@ -146,6 +146,6 @@ func (ld *Leader) commitLogLengths(ctx context.Context) {
 		return
 	}
 	if _, err := ld.raft.Propose(ctx, c); err != nil && ctx.Err() == nil {
-		ld.log.Warn("cannot commit node log lengths", "err", err)
+		ld.log.Warn("cannot record the nodes' log lengths, which detect rolled-back disks, in the Raft log", "err", err)
 	}
 }

@@ -353,5 +353,5 @@ func (ld *Leader) admitWorker(v *metadata.Volume, level uint32) error {
 	if repair.MayRepair(v, w) || canFence && repair.MayFence(v, w, ld.fsm.Level()) {
 		return nil
 	}
-	return block.Errorf(block.Held, "volume %s is in use, so it needs no repair worker", v.Name)
+	return block.Errorf(block.Held, "volume %s is in use, so its gateway repairs it", v.Name)
 }

@@ -109,7 +109,7 @@ func (ld *Leader) advanceTime(ctx context.Context, since time.Time) time.Time {
 	}
 	if _, err := ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_Tick{Tick: &pb.Tick{Seconds: uint32(passed / time.Second)}}}); err != nil &&
 		ctx.Err() == nil {
-		ld.log.Warn("cannot advance the committed time, so maintenance, pauses and the trash expire late", "err", err)
+		ld.log.Warn("cannot record the passing of time in the Raft log, so maintenance, pauses and the trash expire late", "err", err)
 	}
 	return now // if the commit failed, timeouts expire late, never early
 }

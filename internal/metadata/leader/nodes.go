@@ -167,7 +167,7 @@ func (ld *Leader) senderOf(h metadata.Heartbeat) (metadata.Node, error) {
 				"This process (start number %d) exits, because start number %d replaced it while it was down",
 			h.Node, n.Address, h.Boot, n.Boot)
 	case h.Boot > n.Boot:
-		return n, block.Errorf(block.NotFound, "node %s has not registered its start number %d", h.Node, h.Boot)
+		return n, block.Errorf(block.NotFound, "node %s sent a heartbeat before registering this process (start number %d)", h.Node, h.Boot)
 	}
 	return n, nil
 }

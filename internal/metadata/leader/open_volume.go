@@ -140,7 +140,7 @@ func (ld *Leader) RenewLease(t consensus.Term, req *pb.RenewLeaseRequest) (*pb.R
 		return nil, err
 	}
 	if v.Gateway != r.Gateway {
-		return nil, block.Errorf(block.Mismatch, "volume %s: epoch %d belongs to gateway %s, not %s", v.Name, r.Epoch, v.Gateway, r.Gateway)
+		return nil, block.Errorf(block.Mismatch, "volume %s was opened in epoch %d by gateway %s, not by %s", v.Name, r.Epoch, v.Gateway, r.Gateway)
 	}
 	if v.Access.Listed() && r.Access == nil {
 		return nil, block.Wrap(block.Fenced, tooOldForLists(v.Name, "gateway "+string(r.Gateway)), "lease not renewed")

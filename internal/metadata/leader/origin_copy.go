@@ -52,11 +52,11 @@ func (ld *Leader) AwaitOriginCopied(ctx context.Context, id block.VolumeID, epoc
 			return nil
 		case time.Now().After(until):
 			return block.Errorf(block.Unavailable,
-				"volume %s has all its data, but too few copies have recorded that. These nodes have not: %s. "+
+				"volume %s is fully restored from the backup, but too few copies have recorded that. These nodes have not: %s. "+
 					"Start them, and upgrade any that run an older Sextant", v.Name, strings.Join(nodes, ", "))
 		}
 		if !clock.Sleep(ctx, clock.Real(), completePoll) {
-			return block.Wrap(block.Unavailable, ctx.Err(), "recording that volume %s has all its data", v.Name)
+			return block.Wrap(block.Unavailable, ctx.Err(), "recording that volume %s is fully restored from the backup", v.Name)
 		}
 	}
 }

@@ -225,7 +225,7 @@ func (ld *Leader) Group(nameOrID string, index block.PGIndex) (v metadata.Volume
 		}
 		var placed bool
 		if pg, placed, err = st.Group(v.ID, index); err == nil && !placed {
-			err = block.Errorf(block.NotFound, "volume %s: group %v is not placed, because it was never written", v.Name, index)
+			err = block.Errorf(block.NotFound, "volume %s: group %v has no copies yet, because it was never written", v.Name, index)
 		}
 	})
 	return v, pg, err

@@ -140,7 +140,7 @@ func names(nodes []block.NodeID) (all []string) {
 
 func (rl *repairLoop) propose(ctx context.Context, c *pb.Command) {
 	if _, err := rl.ld.raft.Propose(ctx, c); err != nil && ctx.Err() == nil {
-		rl.ld.log.Info("cannot commit a repair step; the next round plans again", "order", c.String(), "err", err)
+		rl.ld.log.Info("cannot record a repair step in the Raft log; it will be planned again", "order", c.String(), "err", err)
 	}
 }
 

@@ -109,7 +109,7 @@ func (ld *Leader) dropLostCopies(ctx context.Context, pg *metadata.PGConfig, req
 	}
 	c := &pb.GiveUp{Volume: req.GetVolume(), Pg: req.GetPg(), Membership: uint32(pg.Membership), Lost: req.GetLost(), Reached: req.GetScl()}
 	if len(req.GetVoters()) > 0 {
-		if err := ld.fsm.RequireLevel("choosing the copies that vote", metadata.SurvivorsLevel); err != nil {
+		if err := ld.fsm.RequireLevel("choosing the copies that count toward quorums", metadata.SurvivorsLevel); err != nil {
 			return err
 		}
 		c.Membership, c.Voters, c.Lost = req.GetMembership(), req.GetVoters(), slices.Concat(req.GetLost(), req.GetRebuild())

@@ -38,7 +38,7 @@ func (s *Server) EnsurePG(ctx context.Context, req *pb.EnsurePGRequest) (*pb.PGs
 			return nil, err
 		}
 	}
-	return nil, s.raft.Redirect("cannot place a group, because the nodes keep changing")
+	return nil, s.raft.Redirect("cannot choose nodes for a new group, because the nodes keep changing")
 }
 
 // ListPGs returns one page of a volume's groups.
@@ -184,7 +184,7 @@ func (s *Server) beginChange(ctx context.Context, volume string, index block.PGI
 			return groupReply(r, err)
 		}
 	}
-	return nil, s.raft.Redirect("cannot begin a change, because the group keeps changing")
+	return nil, s.raft.Redirect("cannot begin a membership change, because the group keeps changing")
 }
 
 // TrustGroup records that an operator has declared a group's stale copies complete. The daemons are

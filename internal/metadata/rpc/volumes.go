@@ -212,7 +212,7 @@ func (s *Server) MapVolumes(ctx context.Context, req *pb.MapVolumesRequest) (*pb
 		return nil, err
 	}
 	if n := len(req.GetVolumes()); n > metadata.MaxMapped {
-		return nil, block.Errorf(block.Invalid, "cannot map %d volumes in one call: the limit is %d", n, metadata.MaxMapped)
+		return nil, block.Errorf(block.Invalid, "cannot return the group maps of %d volumes in one call: the limit is %d", n, metadata.MaxMapped)
 	}
 	var volumes []metadata.Volume
 	for _, raw := range req.GetVolumes() {

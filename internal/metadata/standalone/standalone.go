@@ -206,7 +206,7 @@ func (m *member) Redirect(why string) error {
 
 // There is no member list, and no log.
 
-var errNoMembers = block.Errorf(block.Invalid, "a standalone leader has no members")
+var errNoMembers = block.Errorf(block.Invalid, "this metadata leader runs without Raft, so it has no members")
 
 func (m *member) ID() metadata.MemberID           { return "" }
 func (m *member) OtherLeader() string             { return "" }

@@ -13,7 +13,7 @@ sextant attach v --gateway "$gateway" 2> /tmp/said & first=$!
 until [ "$(helpers)" = 2 ]; do sleep 0.05; done
 for pid in $(pidof sextant); do [ "$pid" = $first ] || kill -9 "$pid"; done
 if wait $first; then fail "it is attached, and nothing keeps it so"; fi
-grep "the helper exited without reporting" /tmp/said
+grep "the attach helper exited without reporting" /tmp/said
 heal
 
 echo "== two at once"
