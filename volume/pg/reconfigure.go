@@ -54,8 +54,20 @@ func (m *Machine) Change() Change {
 		return c
 	}
 	c.Caught = len(q.Unhydrated) > 0 && q.Caught(m.syncPoint, m.sclOf)
-	c.MayFinish = q.MayFinish(m.syncPoint, m.sclOf)
+	c.MayFinish = q.MayFinish(m.syncPoint, m.sclOf) && m.newSetAnswers()
 	return c
+}
+
+// newSetAnswers reports whether a write quorum of the new set has installed the change and is still
+// connected. An SCL alone may be from a member that has failed since (R26).
+func (m *Machine) newSetAnswers() bool {
+	next, answering := m.cfg.Quorum.Sets[1], 0
+	for _, i := range next.Members {
+		if m.installed.Has(i) && m.members[i].serving() {
+			answering++
+		}
+	}
+	return answering >= next.Write
 }
 
 // reconfigure adopts a configuration that the metadata service has decided. Committed records stay

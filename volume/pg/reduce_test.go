@@ -122,6 +122,21 @@ func TestR29FinishNeedsWhatTheZoneHadAlone(t *testing.T) {
 	w.wantChange(at(2), false, true)
 }
 
+// TestR26ZoneIsNotDroppedForFailedMembers covers two of the four that fail after they have every
+// record. The four in the old set that remain can write, so the group must keep that set.
+func TestR26ZoneIsNotDroppedForFailedMembers(t *testing.T) {
+	w := inZones(t)
+	w.step(Input{Kind: Reconfigure, Config: dropping()})
+	w.installed(at(1), 0, 1, 4, 5)
+	w.wantChange(at(1), false, false) // members 2 and 3 are connected, but silent
+	w.installed(at(1), 2)
+	w.wantChange(at(1), false, true)
+	w.down(2)
+	w.wantChange(at(1), false, false)
+	w.installed(at(1), 3)
+	w.wantChange(at(1), false, true)
+}
+
 // TestR29DroppedMemberIsSentNothing checks that a member that is left out is sent nothing, keeps
 // nothing in the ring, serves no reads and is not a donor.
 func TestR29DroppedMemberIsSentNothing(t *testing.T) {
