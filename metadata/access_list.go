@@ -20,7 +20,7 @@ import (
 // that no list was ever set, so every client may use the volume.
 type Access struct {
 	Number AccessNumber
-	Epoch  block.VolumeEpoch // gateways up to this epoch may still serve a removed client; 0 if none (U3)
+	Epoch  block.VolumeEpoch // gateways up to this volume epoch may still serve a removed client; 0 if none (U3)
 	All    bool              // the list was removed, so every client is allowed
 	// Clients are the only clients allowed, sorted by name. The slice is never modified in place.
 	Clients []Allowed
@@ -278,9 +278,9 @@ func Decide(c Caller, list *Access) Right {
 	return NoRight
 }
 
-// needsEntry reports whether the caller's certificate role is refused even on a volume that has no
-// access list. Admins and gateways are not: they can open any volume through the cluster, so
-// refusing them would protect nothing.
+// needsEntry reports whether the role in the caller's certificate gives it no access unless an
+// access list names it. Admins and gateways need no entry: they can open any volume through the
+// cluster anyway, so refusing them would protect nothing.
 func (c Caller) needsEntry() bool {
 	switch c.Role {
 	case "", certs.Client, certs.Admin, certs.Gateway:
@@ -311,8 +311,8 @@ func (c Caller) entries() []string {
 	return all
 }
 
-// bareEntry returns name as a list entry, unless that entry is reserved for
-// Unix sockets or for one of the cluster's certificates.
+// bareEntry returns name as a list entry without a role prefix. It returns nil if the name is empty,
+// or is reserved for Unix sockets or for one of the cluster's certificates.
 func bareEntry(name string) []string {
 	if _, err := certs.ParseName(name); err == nil || name == "" || name == LocalClients {
 		return nil

@@ -197,8 +197,8 @@ func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply
 		if l.opts.Waits != nil {
 			l.opts.Waits(reason)
 		}
-		if waitErr := pause(ctx, attempt); waitErr != nil {
-			return nil, l.timeoutError(waitErr, reason)
+		if !clock.Sleep(ctx, clock.Real(), retryDelay(attempt)) {
+			return nil, l.timeoutError(ctx.Err(), reason)
 		}
 	}
 }
@@ -257,12 +257,9 @@ func endsBefore(a, b context.Context) bool {
 	return bounded && (!later || first.Before(last))
 }
 
-// pause waits before attempt+1. The delay doubles with each attempt up to backoffMax, and is
-// multiplied by a random factor from 0.5 to 1.5 so that clients do not retry in lockstep.
-func pause(ctx context.Context, attempt int) error {
+// retryDelay returns the pause after a failed attempt. It doubles with each attempt up to backoffMax,
+// and is multiplied by a random factor from 0.5 to 1.5 so that clients do not retry in lockstep.
+func retryDelay(attempt int) time.Duration {
 	d := min(backoffFirst<<min(attempt, 10), backoffMax)
-	if !clock.Sleep(ctx, clock.Real(), d/2+rand.N(d)) {
-		return ctx.Err()
-	}
-	return nil
+	return d/2 + rand.N(d)
 }

@@ -19,7 +19,7 @@ func (c *ClusterCalls) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	return statusFromPB(reply)
+	return decode((*decoder).status, reply)
 }
 
 // Events returns the events that the metadata service has kept, oldest first.
@@ -55,7 +55,7 @@ func (c *ClusterCalls) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 	if err != nil {
 		return ClusterInfo{}, err
 	}
-	return clusterInfoFromPB(reply)
+	return decode((*decoder).clusterInfo, reply)
 }
 
 // Answers reports whether the member at address answers within the given time.

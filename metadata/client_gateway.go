@@ -137,7 +137,7 @@ func (c *GatewayCalls) PGs(ctx context.Context, nameOrID string, epoch block.Vol
 	if err != nil {
 		return PGPage{}, err
 	}
-	return pgPageFromPB(reply)
+	return decode((*decoder).pgPage, reply)
 }
 
 // AllPGs returns all protection groups that have copies. If epoch is not 0, it must still be the
@@ -161,7 +161,7 @@ func onlyPG(reply *pb.PGsReply, err error) (PGConfig, error) {
 	if err != nil {
 		return PGConfig{}, err
 	}
-	page, err := pgPageFromPB(reply)
+	page, err := decode((*decoder).pgPage, reply)
 	if err != nil {
 		return PGConfig{}, err
 	}

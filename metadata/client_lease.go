@@ -103,11 +103,7 @@ func (rs *renewals) add(own *renewal) {
 
 // renewWaiting makes calls until the queue is empty.
 func (rs *renewals) renewWaiting() {
-	for {
-		batch, singly := rs.next()
-		if len(batch) == 0 {
-			return
-		}
+	for batch, singly := rs.next(); len(batch) > 0; batch, singly = rs.next() {
 		rs.renewBatch(batch, singly)
 	}
 }

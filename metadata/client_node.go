@@ -49,7 +49,7 @@ func (c *ClusterCalls) Nodes(ctx context.Context) ([]Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mapErr(reply.GetNodes(), nodeFromPB)
+	return decodeAll((*decoder).node, reply.GetNodes())
 }
 
 // Node returns one node. Error kind: NotFound.
@@ -64,7 +64,7 @@ func (c *ClusterCalls) Node(ctx context.Context, id block.NodeID) (Node, error) 
 	if len(reply.GetNodes()) != 1 {
 		return Node{}, block.Errorf(block.NotFound, "node %q does not exist", id)
 	}
-	return nodeFromPB(reply.GetNodes()[0])
+	return decode((*decoder).node, reply.GetNodes()[0])
 }
 
 // DrainNode stops placing new segments on a node. From cluster version 5, the node's segments also

@@ -79,9 +79,6 @@ func newPool(addrs []string, known *observed, creds credentials.TransportCredent
 func (p *pool) pick() (route, *grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.closed {
-		return route{}, nil, block.Errorf(block.Closed, "the metadata client is closed")
-	}
 	if addr := p.mu.known[p.mu.current]; p.mu.via != "" && p.directAgainLocked(addr) {
 		p.moveLocked(p.mu.current, "")
 	}
@@ -110,13 +107,13 @@ func (p *pool) directAgainLocked(addr string) bool {
 func (p *pool) at(addr string) (*grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.closed {
-		return nil, block.Errorf(block.Closed, "the metadata client is closed")
-	}
 	return p.connLocked(route{addr: addr})
 }
 
 func (p *pool) connLocked(to route) (*grpc.ClientConn, error) {
+	if p.mu.closed {
+		return nil, block.Errorf(block.Closed, "the metadata client is closed")
+	}
 	if conn := p.mu.conns[to]; conn != nil {
 		return conn, nil
 	}

@@ -40,7 +40,7 @@ func (c *VolumeCalls) Volumes(ctx context.Context) ([]Volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mapErr(reply.GetVolumes(), VolumeFromPB)
+	return decodeAll((*decoder).volume, reply.GetVolumes())
 }
 
 // Volume returns the volume with the given name, or with the given id in its string form. Error

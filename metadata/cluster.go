@@ -17,8 +17,7 @@ type MemberID string
 type Instance [16]byte
 
 // NewInstance returns a random Instance for a newly formatted directory.
-func NewInstance() Instance {
-	var i Instance
+func NewInstance() (i Instance) {
 	rand.Read(i[:]) // never fails (crypto/rand)
 	return i
 }
@@ -153,7 +152,7 @@ type Status struct {
 	Settings setting.Values
 }
 
-// Remedies are the commands that would help a volume, and that the state machine would accept now (L9).
+// Remedies are the operator commands that would help a volume, and that would be accepted now (L9).
 type Remedies struct {
 	// Reduce lists the unusable zones that every group of the volume could drop in order to accept
 	// writes again.

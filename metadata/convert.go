@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -8,10 +9,48 @@ import (
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
-// The functions named ToPB and FromPB convert between this package's types and their wire form. A
-// FromPB function checks only what the type itself requires, such as that an id has 16 bytes or an
-// enum has a known value. Other rules are checked by the code that enforces them. All FromPB errors
-// are of kind Invalid.
+// The functions named ToPB and FromPB, and the methods of decoder, convert between this package's
+// types and their wire form. Decoding checks only what the type itself requires, such as that an id
+// has 16 bytes. Other rules are checked by the code that enforces them. All decoding errors are of
+// kind Invalid.
+
+// decoder converts a message from its wire form. It keeps the first error, so that the caller
+// checks only once, at the end.
+type decoder struct{ err error }
+
+// decode converts p with a method of decoder.
+func decode[P, T any](convert func(*decoder, P) T, p P) (T, error) {
+	var d decoder
+	out := convert(&d, p)
+	return out, d.err
+}
+
+// decodeAll is like decode, for a list. It returns nil if any element is invalid.
+func decodeAll[P, T any](convert func(*decoder, P) T, ps []P) ([]T, error) {
+	var d decoder
+	if out := sliceutil.Map(ps, func(p P) T { return convert(&d, p) }); d.err == nil {
+		return out, nil
+	}
+	return nil, d.err
+}
+
+// check records err, unless there was an earlier error.
+func (d *decoder) check(err error) { d.err = cmp.Or(d.err, err) }
+
+// require records an error unless ok is set.
+func (d *decoder) require(ok bool, format string, args ...any) {
+	if !ok && d.err == nil {
+		d.err = block.Errorf(block.Invalid, format, args...)
+	}
+}
+
+func (d *decoder) id(what string, b []byte) [16]byte {
+	id, err := IDFromPB[[16]byte](what, b)
+	d.check(err)
+	return id
+}
+
+func (d *decoder) volumeID(b []byte) block.VolumeID { return d.id("volume", b) }
 
 // IDFromPB decodes an id from 16 raw bytes. An empty slice is the zero id.
 func IDFromPB[T ~[16]byte](what string, b []byte) (T, error) {
@@ -53,13 +92,8 @@ func segmentRefToPB(r SegmentRef) *pb.SegmentRef {
 	return &pb.SegmentRef{Volume: IDToPB(r.Volume), Pg: uint32(r.PG), Segment: IDToPB(r.Segment)}
 }
 
-func segmentRefFromPB(p *pb.SegmentRef) (r SegmentRef, err error) {
-	if r.Volume, err = IDFromPB[block.VolumeID]("volume", p.GetVolume()); err != nil {
-		return r, err
-	}
-	r.PG = block.PGIndex(p.GetPg())
-	r.Segment, err = IDFromPB[block.SegmentID]("segment", p.GetSegment())
-	return r, err
+func (d *decoder) segmentRef(p *pb.SegmentRef) SegmentRef {
+	return SegmentRef{Volume: d.volumeID(p.GetVolume()), PG: block.PGIndex(p.GetPg()), Segment: d.id("segment", p.GetSegment())}
 }
 
 // SegmentRefsToPB converts segment references to their wire form.
@@ -71,20 +105,5 @@ func SegmentRefsFromPB(ps []*pb.SegmentRef, limit int) ([]SegmentRef, error) {
 	if len(ps) > limit {
 		return nil, block.Errorf(block.Invalid, "a message lists %d segments, more than the limit of %d", len(ps), limit)
 	}
-	return mapErr(ps, segmentRefFromPB)
-}
-
-func mapErr[A, B any](in []A, f func(A) (B, error)) ([]B, error) {
-	if len(in) == 0 {
-		return nil, nil
-	}
-	out := make([]B, len(in))
-	for i, a := range in {
-		b, err := f(a)
-		if err != nil {
-			return nil, err
-		}
-		out[i] = b
-	}
-	return out, nil
+	return decodeAll((*decoder).segmentRef, ps)
 }

@@ -36,11 +36,13 @@ func conditionFromPB(p *pb.MemberCondition) Condition {
 }
 
 // MemberFromPB converts a member from its wire form.
-func MemberFromPB(p *pb.Member) (m Member, err error) {
-	m = Member{ID: MemberID(p.GetId()), Address: p.GetAddress(), RaftAddress: p.GetRaftAddress(), Leader: p.GetLeader(),
-		Voter: p.GetVoter(), Condition: conditionFromPB(p.GetCondition())}
-	m.Instance, err = IDFromPB[Instance]("instance", p.GetInstance())
-	return m, err
+func MemberFromPB(p *pb.Member) (Member, error) { return decode((*decoder).member, p) }
+
+func (d *decoder) member(p *pb.Member) Member {
+	return Member{
+		ID: MemberID(p.GetId()), Address: p.GetAddress(), RaftAddress: p.GetRaftAddress(), Leader: p.GetLeader(), Voter: p.GetVoter(),
+		Instance: d.id("instance", p.GetInstance()), Condition: conditionFromPB(p.GetCondition()),
+	}
 }
 
 // ClusterInfoToPB converts a ClusterInfo to its wire form.
@@ -51,14 +53,11 @@ func ClusterInfoToPB(i ClusterInfo) *pb.ClusterInfoReply {
 	}
 }
 
-func clusterInfoFromPB(p *pb.ClusterInfoReply) (i ClusterInfo, err error) {
-	i.Format, i.Level, i.Knows, i.Condition = p.GetFormat(), p.GetLevel(), p.GetKnows(), conditionFromPB(p.GetCondition())
-	i.Clock = timeFromPB(p.GetClockNs())
-	if i.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
-		return i, err
+func (d *decoder) clusterInfo(p *pb.ClusterInfoReply) ClusterInfo {
+	return ClusterInfo{
+		Cluster: d.id("cluster", p.GetCluster()), Format: p.GetFormat(), Members: sliceutil.Map(p.GetMembers(), d.member),
+		Level: p.GetLevel(), Knows: p.GetKnows(), Condition: conditionFromPB(p.GetCondition()), Clock: timeFromPB(p.GetClockNs()),
 	}
-	i.Members, err = mapErr(p.GetMembers(), MemberFromPB)
-	return i, err
 }
 
 // StatusToPB converts the cluster's status to its wire form.
@@ -91,27 +90,16 @@ func problemFromPB(m *pb.Problem) Problem {
 	return p
 }
 
-func statusFromPB(p *pb.StatusReply) (s Status, err error) {
-	s.Level = p.GetLevel()
-	if s.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
-		return s, err
+func (d *decoder) status(p *pb.StatusReply) Status {
+	return Status{
+		Cluster: d.id("cluster", p.GetCluster()), Level: p.GetLevel(), Members: sliceutil.Map(p.GetMembers(), d.member),
+		Nodes: sliceutil.Map(p.GetNodes(), d.node), Volumes: sliceutil.Map(p.GetVolumes(), d.volumeStatus),
+		Damage: sliceutil.Map(p.GetDamage(), func(p *pb.DamageReport) Damage {
+			return Damage{Node: block.NodeID(p.GetNode()), Segment: d.segmentReport(p.GetSegment())}
+		}),
+		Problems: sliceutil.Map(p.GetProblems(), problemFromPB), Warnings: sliceutil.Map(p.GetWarnings(), problemFromPB),
+		Gateways: sliceutil.Map(p.GetGateways(), gatewayFromPB),
 	}
-	if s.Members, err = mapErr(p.GetMembers(), MemberFromPB); err != nil {
-		return s, err
-	}
-	if s.Nodes, err = mapErr(p.GetNodes(), nodeFromPB); err != nil {
-		return s, err
-	}
-	if s.Volumes, err = mapErr(p.GetVolumes(), volumeStatusFromPB); err != nil {
-		return s, err
-	}
-	s.Damage, err = mapErr(p.GetDamage(), func(p *pb.DamageReport) (Damage, error) {
-		r, err := reportFromPB(p.GetSegment())
-		return Damage{Node: block.NodeID(p.GetNode()), Segment: r}, err
-	})
-	s.Problems, s.Warnings = sliceutil.Map(p.GetProblems(), problemFromPB), sliceutil.Map(p.GetWarnings(), problemFromPB)
-	s.Gateways = sliceutil.Map(p.GetGateways(), gatewayFromPB)
-	return s, err
 }
 
 // EventToPB converts an event to its wire form.
@@ -138,19 +126,15 @@ func volumeStatusToPB(v VolumeStatus) *pb.VolumeStatus {
 	return p
 }
 
-func volumeStatusFromPB(p *pb.VolumeStatus) (v VolumeStatus, err error) {
-	if v.Volume, err = VolumeFromPB(p.GetVolume()); err != nil {
-		return v, err
+func (d *decoder) volumeStatus(p *pb.VolumeStatus) VolumeStatus {
+	v := VolumeStatus{
+		Volume: d.volume(p.GetVolume()), Unhealthy: sliceutil.Map(p.GetUnhealthy(), d.segmentHealth), UnhealthyTotal: int(p.GetUnhealthyTotal()),
+		Changes: sliceutil.Map(p.GetChanges(), d.change), ChangesTotal: int(p.GetChangesTotal()),
+		Reduced: sliceutil.Map(p.GetReduced(), reducedFromPB), ReducedTotal: int(p.GetReducedTotal()),
 	}
-	v.UnhealthyTotal, v.ChangesTotal = int(p.GetUnhealthyTotal()), int(p.GetChangesTotal())
 	v.Counters, v.Traffic = withoutTraffic(p.GetCounters())
 	if p.Reserve != nil {
 		v.Standing = &Standing{Reserve: int(p.GetReserve()), AfterZone: int(p.GetAfterZone()), Lacking: int(p.GetLacking())}
 	}
-	v.Reduced, v.ReducedTotal = sliceutil.Map(p.GetReduced(), reducedFromPB), int(p.GetReducedTotal())
-	if v.Changes, err = mapErr(p.GetChanges(), changeFromPB); err != nil {
-		return v, err
-	}
-	v.Unhealthy, err = mapErr(p.GetUnhealthy(), healthFromPB)
-	return v, err
+	return v
 }

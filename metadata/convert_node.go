@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -18,29 +19,17 @@ func registrationToPB(r NodeRegistration) *pb.RegisterNodeRequest {
 }
 
 // RegistrationFromPB decodes and validates a registration.
-func RegistrationFromPB(p *pb.RegisterNodeRequest) (r NodeRegistration, err error) {
-	r = NodeRegistration{
-		Node: block.NodeID(p.GetNode()), Zone: block.Zone(p.GetZone()), Address: p.GetAddress(),
+func RegistrationFromPB(p *pb.RegisterNodeRequest) (NodeRegistration, error) {
+	var d decoder
+	r := NodeRegistration{
+		Node: block.NodeID(p.GetNode()), Zone: block.Zone(p.GetZone()), Address: p.GetAddress(), Disk: d.id("disk", p.GetDisk()),
 		Boot: block.Boot(p.GetBoot()), Capacity: block.ByteCount(p.GetCapacity()), Format: p.GetFormat(),
-		Level: p.GetLevel(), Length: block.LogLength(p.GetLength()), Doubted: p.GetDoubted(),
-		Machine: p.GetMachine(),
+		Session: d.id("session", p.GetSession()), Cluster: d.id("cluster", p.GetCluster()),
+		Level: p.GetLevel(), Length: block.LogLength(p.GetLength()), Doubted: p.GetDoubted(), Machine: p.GetMachine(),
 	}
-	if r.Disk, err = IDFromPB[block.DiskID]("disk", p.GetDisk()); err != nil {
-		return r, err
-	}
-	if r.Session, err = IDFromPB[Session]("session", p.GetSession()); err != nil {
-		return r, err
-	}
-	if r.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
-		return r, err
-	}
-	if n := len(p.GetFormer()); n > MaxFormer {
-		return r, block.Errorf(block.Invalid, "node %s reports %d earlier starts, more than the limit of %d", r.Node, n, MaxFormer)
-	}
-	if r.Former, err = mapErr(p.GetFormer(), func(b []byte) (Session, error) { return IDFromPB[Session]("former session", b) }); err != nil {
-		return r, err
-	}
-	return r, r.Check()
+	d.require(len(p.GetFormer()) <= MaxFormer, "node %s reports %d earlier starts, more than the limit of %d", r.Node, len(p.GetFormer()), MaxFormer)
+	r.Former = sliceutil.Map(p.GetFormer(), func(b []byte) Session { return d.id("former session", b) })
+	return r, cmp.Or(d.err, r.Check())
 }
 
 // HeartbeatToPB returns the request that Client.Heartbeat sends.
@@ -59,54 +48,31 @@ func useToPB(u VolumeUse) *pb.VolumeUse {
 	return &pb.VolumeUse{Volume: IDToPB(u.Volume), Copies: uint32(u.Copies), Bytes: uint64(u.Bytes), Partial: uint32(u.Partial)}
 }
 
-func useFromPB(p *pb.VolumeUse) (u VolumeUse, err error) {
-	u.Copies, u.Bytes, u.Partial = int(p.GetCopies()), block.ByteCount(p.GetBytes()), int(p.GetPartial())
-	u.Volume, err = IDFromPB[block.VolumeID]("volume", p.GetVolume())
-	return u, err
+func (d *decoder) use(p *pb.VolumeUse) VolumeUse {
+	return VolumeUse{Volume: d.volumeID(p.GetVolume()), Copies: int(p.GetCopies()), Bytes: block.ByteCount(p.GetBytes()), Partial: int(p.GetPartial())}
 }
 
 // HeartbeatFromPB decodes a heartbeat and checks its size limits.
 func HeartbeatFromPB(p *pb.HeartbeatRequest) (h Heartbeat, err error) {
+	var d decoder
+	node, segments, uses, whole, writers := p.GetNode(), p.GetSegments(), p.GetUses(), p.GetWhole(), p.GetWriters()
+	d.require(len(segments) <= MaxSegmentReports, "heartbeat of node %s reports %d segments, more than the limit of %d", node, len(segments), MaxSegmentReports)
+	d.require(len(uses) <= MaxUses, "heartbeat of node %s reports the usage of %d volumes, more than the limit of %d", node, len(uses), MaxUses)
+	d.require(len(whole) <= MaxVolumes, "heartbeat of node %s names %d volumes, more than the limit of %d", node, len(whole), MaxVolumes)
+	d.require(len(writers) <= MaxVolumes, "a heartbeat reports %d writers, more than the limit of %d", len(writers), MaxVolumes)
+	if d.err != nil {
+		return h, d.err
+	}
 	h = Heartbeat{
-		Node: block.NodeID(p.GetNode()), Boot: block.Boot(p.GetBoot()), Capacity: block.ByteCount(p.GetCapacity()),
-		Used: block.ByteCount(p.GetUsed()), Live: block.ByteCount(p.GetLive()),
+		Node: block.NodeID(node), Disk: d.id("disk", p.GetDisk()), Boot: block.Boot(p.GetBoot()), Capacity: block.ByteCount(p.GetCapacity()),
+		Used: block.ByteCount(p.GetUsed()), Live: block.ByteCount(p.GetLive()), Segments: sliceutil.Map(segments, d.segmentReport),
 		Log: block.ByteCount(p.GetLog()), Damages: p.GetDamages(), Certificate: int(p.GetCertificateDays()),
 		Health: diskHealthFromPB(p.GetHealth()), Length: block.LogLength(p.GetLength()), Goodbye: p.GetGoodbye(), Comparing: int(p.GetComparing()),
-		Machine: p.GetMachine(), AllUses: p.GetAllUses(), Keeps: p.GetKeeps(), Level: p.GetLevel(),
-	}
-	if h.Reached, err = reachedFromPB(p.GetReached()); err != nil {
-		return h, err
-	}
-	if h.Disk, err = IDFromPB[block.DiskID]("disk", p.GetDisk()); err != nil {
-		return h, err
-	}
-	if n := len(p.GetSegments()); n > MaxSegmentReports {
-		return h, block.Errorf(block.Invalid, "heartbeat of node %s reports %d segments, more than the limit of %d", h.Node, n, MaxSegmentReports)
-	}
-	if h.Segments, err = mapErr(p.GetSegments(), reportFromPB); err != nil {
-		return h, err
-	}
-	if n := len(p.GetUses()); n > MaxUses {
-		return h, block.Errorf(block.Invalid, "heartbeat of node %s reports the usage of %d volumes, more than the limit of %d", h.Node, n, MaxUses)
-	}
-	if h.Uses, err = mapErr(p.GetUses(), useFromPB); err != nil {
-		return h, err
-	}
-	if n := len(p.GetWhole()); n > MaxVolumes {
-		return h, block.Errorf(block.Invalid, "heartbeat of node %s names %d volumes, more than the limit of %d", h.Node, n, MaxVolumes)
-	}
-	if h.Whole, err = volumesFromPB(p.GetWhole()); err != nil {
-		return h, err
-	}
-	if h.Writers, err = writersFromPB(p.GetWriters()); err != nil {
-		return h, err
+		Machine: p.GetMachine(), Uses: sliceutil.Map(uses, d.use), AllUses: p.GetAllUses(), Whole: sliceutil.Map(whole, d.volumeID),
+		Reached: d.reached(p.GetReached()), Keeps: p.GetKeeps(), Writers: sliceutil.Map(writers, d.writer), Level: p.GetLevel(),
 	}
 	h.Dropped, err = SegmentRefsFromPB(p.GetDropped(), MaxDrops)
-	return h, err
-}
-
-func volumesFromPB(ids [][]byte) ([]block.VolumeID, error) {
-	return mapErr(ids, func(id []byte) (block.VolumeID, error) { return IDFromPB[block.VolumeID]("volume", id) })
+	return h, cmp.Or(d.err, err)
 }
 
 func reportToPB(r SegmentReport) *pb.SegmentReport {
@@ -116,50 +82,28 @@ func reportToPB(r SegmentReport) *pb.SegmentReport {
 	}
 }
 
-func reportFromPB(p *pb.SegmentReport) (r SegmentReport, err error) {
-	if len(p.GetState()) > MaxText {
-		return r, block.Errorf(block.Invalid, "a segment's state of %d bytes is longer than %d bytes", len(p.GetState()), MaxText)
+func (d *decoder) segmentReport(p *pb.SegmentReport) SegmentReport {
+	d.require(len(p.GetState()) <= MaxText, "a segment's state of %d bytes is longer than %d bytes", len(p.GetState()), MaxText)
+	return SegmentReport{
+		SegmentRef: d.segmentRef(p.GetRef()), State: p.GetState(), Lag: block.ByteCount(p.GetLag()), Damaged: p.GetDamaged(),
+		Rate: block.ByteCount(p.GetRate()), Ends: max(0, time.Duration(p.GetEndsNs())),
 	}
-	r.State, r.Lag, r.Damaged = p.GetState(), block.ByteCount(p.GetLag()), p.GetDamaged()
-	r.Rate, r.Ends = block.ByteCount(p.GetRate()), max(0, time.Duration(p.GetEndsNs()))
-	r.SegmentRef, err = segmentRefFromPB(p.GetRef())
-	return r, err
 }
 
 // HeartbeatReplyFromPB decodes the reply to a heartbeat. Error kind: Invalid.
 func HeartbeatReplyFromPB(p *pb.HeartbeatReply) (r HeartbeatReply, err error) {
-	if r.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
-		return r, err
-	}
-	r.State, r.Scrub, r.Length = NodeState(p.GetState()), p.GetScrub(), block.LogLength(p.GetLength())
-	r.WentBack, r.PlaceUpTo, r.RepairRate, r.TellUses = p.GetWentBack(), int(p.GetPlaceUpTo()), block.ByteCount(p.GetRepairRate()), p.GetTellUses()
-	if r.Grown, err = volumesFromPB(p.GetGrown()); err != nil {
-		return r, err
-	}
-	if r.Whole, err = volumesFromPB(p.GetWhole()); err != nil {
-		return r, err
-	}
-	if r.Seek, err = volumesFromPB(p.GetSeek()); err != nil {
-		return r, err
-	}
-	r.Trust, err = mapErr(p.GetTrust(), func(p *pb.TrustedSegment) (TrustedSegment, error) {
-		ref, err := segmentRefFromPB(p.GetRef())
-		return TrustedSegment{SegmentRef: ref, SCL: block.LSN(p.GetScl())}, err
-	})
-	if err != nil {
-		return r, err
-	}
-	if r.Ask, err = askFromPB(p.GetAsk()); err != nil {
-		return r, err
-	}
-	if r.Keep, err = IDFromPB[block.VolumeID]("volume", p.GetKeep()); err != nil {
-		return r, err
-	}
-	if r.Fence, err = volumesFromPB(p.GetFence()); err != nil {
-		return r, err
+	var d decoder
+	r = HeartbeatReply{
+		Cluster: d.id("cluster", p.GetCluster()), State: NodeState(p.GetState()), Scrub: p.GetScrub(), Length: block.LogLength(p.GetLength()),
+		WentBack: p.GetWentBack(), PlaceUpTo: int(p.GetPlaceUpTo()), RepairRate: block.ByteCount(p.GetRepairRate()), TellUses: p.GetTellUses(),
+		Grown: sliceutil.Map(p.GetGrown(), d.volumeID), Whole: sliceutil.Map(p.GetWhole(), d.volumeID), Seek: sliceutil.Map(p.GetSeek(), d.volumeID),
+		Ask: sliceutil.Map(p.GetAsk(), d.nodeAt), Keep: d.volumeID(p.GetKeep()), Fence: sliceutil.Map(p.GetFence(), d.volumeID),
+		Trust: sliceutil.Map(p.GetTrust(), func(p *pb.TrustedSegment) TrustedSegment {
+			return TrustedSegment{SegmentRef: d.segmentRef(p.GetRef()), SCL: block.LSN(p.GetScl())}
+		}),
 	}
 	r.Drop, err = SegmentRefsFromPB(p.GetDrop(), MaxDrops)
-	return r, err
+	return r, cmp.Or(d.err, err)
 }
 
 // TrustToPB converts the segments that an operator has declared complete to their wire form.
@@ -180,17 +124,15 @@ func NodeToPB(n Node) *pb.Node {
 	}
 }
 
-func nodeFromPB(p *pb.Node) (n Node, err error) {
-	n = Node{
-		ID: block.NodeID(p.GetNode()), Zone: block.Zone(p.GetZone()), Address: p.GetAddress(),
+func (d *decoder) node(p *pb.Node) Node {
+	return Node{
+		ID: block.NodeID(p.GetNode()), Zone: block.Zone(p.GetZone()), Address: p.GetAddress(), Disk: d.id("disk", p.GetDisk()),
 		Boot: block.Boot(p.GetBoot()), Capacity: block.ByteCount(p.GetCapacity()), State: NodeState(p.GetState()),
 		Segments: int(p.GetSegments()), Up: p.GetUp(), Heard: p.GetHeard(), Silent: time.Duration(p.GetSilentNs()),
 		Used: block.ByteCount(p.GetUsed()), Live: block.ByteCount(p.GetLive()), Log: block.ByteCount(p.GetLog()),
 		Damaged: p.GetDamaged(), Health: diskHealthFromPB(p.GetHealth()), Maintenance: time.Duration(p.GetMaintenanceNs()),
 		Machine: p.GetMachine(), GivenUp: p.GetGivenUp(), Departed: int(p.GetDeparted()), Trashed: int(p.GetTrashed()), Unreachable: p.GetUnreachable(),
 	}
-	n.Disk, err = IDFromPB[block.DiskID]("disk", p.GetDisk())
-	return n, err
 }
 
 // ActiveWriter identifies a gateway that a segment daemon has heard from, by the volume and epoch
@@ -204,12 +146,6 @@ func writerToPB(w ActiveWriter) *pb.ActiveWriter {
 	return &pb.ActiveWriter{Volume: IDToPB(w.Volume), Epoch: uint32(w.Epoch)}
 }
 
-func writersFromPB(all []*pb.ActiveWriter) ([]ActiveWriter, error) {
-	if len(all) > MaxVolumes {
-		return nil, block.Errorf(block.Invalid, "a heartbeat reports %d writers, more than the limit of %d", len(all), MaxVolumes)
-	}
-	return mapErr(all, func(p *pb.ActiveWriter) (ActiveWriter, error) {
-		id, err := IDFromPB[block.VolumeID]("volume", p.GetVolume())
-		return ActiveWriter{Volume: id, Epoch: block.VolumeEpoch(p.GetEpoch())}, err
-	})
+func (d *decoder) writer(p *pb.ActiveWriter) ActiveWriter {
+	return ActiveWriter{Volume: d.volumeID(p.GetVolume()), Epoch: block.VolumeEpoch(p.GetEpoch())}
 }

@@ -36,20 +36,18 @@ func PGPageToPB(page PGPage) *pb.PGsReply {
 	return reply
 }
 
-func pgPageFromPB(p *pb.PGsReply) (page PGPage, err error) {
-	page = PGPage{Epoch: block.VolumeEpoch(p.GetEpoch()), Next: block.PGIndex(p.GetNext()), More: p.GetMore()}
-	nodes := make([]Segment, len(p.GetNodes()))
-	for i, n := range p.GetNodes() {
-		nodes[i] = Segment{Node: block.NodeID(n.GetNode()), Zone: block.Zone(n.GetZone()), Address: n.GetAddress(), Boot: block.Boot(n.GetBoot())}
-		if nodes[i].Disk, err = IDFromPB[block.DiskID]("disk", n.GetDisk()); err != nil {
-			return page, err
+func (d *decoder) pgPage(p *pb.PGsReply) PGPage {
+	nodes := sliceutil.Map(p.GetNodes(), func(n *pb.NodeRef) Segment {
+		return Segment{
+			Node: block.NodeID(n.GetNode()), Zone: block.Zone(n.GetZone()), Address: n.GetAddress(),
+			Disk: d.id("disk", n.GetDisk()), Boot: block.Boot(n.GetBoot()),
 		}
-	}
-	page.PGs, err = mapErr(p.GetPgs(), func(p *pb.PG) (PGConfig, error) { return pgFromPB(p, nodes) })
-	return page, err
+	})
+	pgs := sliceutil.Map(p.GetPgs(), func(p *pb.PG) PGConfig { return d.pg(p, nodes) })
+	return PGPage{Epoch: block.VolumeEpoch(p.GetEpoch()), PGs: pgs, Next: block.PGIndex(p.GetNext()), More: p.GetMore()}
 }
 
-func pgFromPB(p *pb.PG, nodes []Segment) (PGConfig, error) {
+func (d *decoder) pg(p *pb.PG, nodes []Segment) PGConfig {
 	pg := PGConfig{
 		Index: block.PGIndex(p.GetIndex()), Membership: block.MembershipEpoch(p.GetMembership()), Born: block.VolumeEpoch(p.GetBorn()),
 		Departed: int(p.GetDeparted()), Reached: block.LSN(p.GetReached()), GivenUp: block.VolumeEpoch(p.GetGivenUp()),
@@ -57,27 +55,23 @@ func pgFromPB(p *pb.PG, nodes []Segment) (PGConfig, error) {
 	}
 	for i, s := range p.GetSegments() {
 		if int(s.GetNode()) >= len(nodes) {
-			return pg, block.Errorf(block.Invalid, "group %v refers to node number %d, but the message lists only %d nodes", pg.Index, s.GetNode(), len(nodes))
+			d.check(block.Errorf(block.Invalid, "group %v refers to node number %d, but the message lists only %d nodes", pg.Index, s.GetNode(), len(nodes)))
+			return pg
 		}
 		seg := nodes[s.GetNode()]
-		seg.Born, seg.Hydrated, seg.Doubted = block.VolumeEpoch(s.GetBorn()), s.GetHydrated(), s.GetDoubted()
-		var err error
-		if seg.ID, err = IDFromPB[block.SegmentID]("segment", s.GetId()); err != nil {
-			return pg, err
-		}
+		seg.ID, seg.Born, seg.Hydrated, seg.Doubted = d.id("segment", s.GetId()), block.VolumeEpoch(s.GetBorn()), s.GetHydrated(), s.GetDoubted()
 		pg.Segments[i] = seg
 	}
 	for _, set := range p.GetSets() {
 		members := make([]int, len(set.GetMembers()))
 		for i, m := range set.GetMembers() {
-			if int(m) >= len(pg.Segments) {
-				return pg, block.Errorf(block.Invalid, "the quorum of group %v refers to copy number %d, but the group has only %d copies", pg.Index, m, len(pg.Segments))
+			if members[i] = int(m); members[i] >= len(pg.Segments) {
+				d.check(block.Errorf(block.Invalid, "the quorum of group %v refers to copy number %d, but the group has only %d copies", pg.Index, m, len(pg.Segments)))
 			}
-			members[i] = int(m)
 		}
 		pg.Sets = append(pg.Sets, members)
 	}
-	return pg, nil
+	return pg
 }
 
 // MembershipToPB converts a group and its membership epoch to their wire form.
@@ -109,20 +103,13 @@ func reducedFromPB(p *pb.ReducedPG) ReducedPG {
 	return ReducedPG{PG: block.PGIndex(p.GetPg()), Zone: block.Zone(p.GetZone()), Copies: int(p.GetCopies()), Own: p.GetOwn()}
 }
 
-func changeFromPB(p *pb.PGChange) (c PGChange, err error) {
-	c = PGChange{
-		PG: block.PGIndex(p.GetPg()), LeavingNode: block.NodeID(p.GetLeavingNode()),
-		JoiningNode: block.NodeID(p.GetJoiningNode()), Hydrated: p.GetHydrated(),
+func (d *decoder) change(p *pb.PGChange) PGChange {
+	return PGChange{
+		PG: block.PGIndex(p.GetPg()), Leaving: d.id("segment", p.GetLeaving()), LeavingNode: block.NodeID(p.GetLeavingNode()),
+		Joining: d.id("segment", p.GetJoining()), JoiningNode: block.NodeID(p.GetJoiningNode()), Hydrated: p.GetHydrated(),
 		Zone: block.Zone(p.GetZone()), Back: p.GetBack(),
 	}
-	if c.Leaving, err = IDFromPB[block.SegmentID]("segment", p.GetLeaving()); err != nil {
-		return c, err
-	}
-	c.Joining, err = IDFromPB[block.SegmentID]("segment", p.GetJoining())
-	return c, err
 }
-
-// The functions below convert the reports of incomplete copies and of node reachability.
 
 func lackingToPB(l *Lacking) *pb.LackingCopies {
 	if l == nil {
@@ -136,14 +123,13 @@ func lackingToPB(l *Lacking) *pb.LackingCopies {
 	return out
 }
 
-func lackingFromPB(p *pb.LackingCopies) (*Lacking, error) {
-	if p == nil {
-		return nil, nil //nolint:nilnil // nothing was told
-	}
+func (d *decoder) lacking(p *pb.LackingCopies) *Lacking {
 	n := len(p.GetPgs())
-	if n > MaxLacking || len(p.GetMemberships()) != n || len(p.GetCopies()) != n {
-		return nil, block.Errorf(block.Invalid, "a gateway reports %d degraded groups, %d epochs and %d sets of copies: the counts must be equal, and at most %d",
-			n, len(p.GetMemberships()), len(p.GetCopies()), MaxLacking)
+	d.require(n <= MaxLacking && len(p.GetMemberships()) == n && len(p.GetCopies()) == n,
+		"a gateway reports %d degraded groups, %d epochs and %d sets of copies: the counts must be equal, and at most %d",
+		n, len(p.GetMemberships()), len(p.GetCopies()), MaxLacking)
+	if p == nil || d.err != nil {
+		return nil
 	}
 	l := &Lacking{More: p.GetMore()}
 	for i, g := range p.GetPgs() {
@@ -151,7 +137,7 @@ func lackingFromPB(p *pb.LackingCopies) (*Lacking, error) {
 		lack.Opening = i < len(p.GetOpening()) && p.GetOpening()[i]
 		l.Groups = append(l.Groups, GroupLack{block.PGIndex(g), lack})
 	}
-	return l, nil
+	return l
 }
 
 func nodeID(s string) block.NodeID { return block.NodeID(s) }
@@ -165,11 +151,10 @@ func reachedToPB(r Reached) *pb.Reached {
 	return &pb.Reached{Reached: sliceutil.Map(r.Reached, nodeName), Missed: sliceutil.Map(r.Missed, nodeName)}
 }
 
-func reachedFromPB(p *pb.Reached) (r Reached, err error) {
-	if n := len(p.GetReached()) + len(p.GetMissed()); n > MaxAsked {
-		return r, block.Errorf(block.Invalid, "a reachability report lists %d nodes, more than the limit of %d", n, MaxAsked)
-	}
-	return Reached{Reached: sliceutil.Map(p.GetReached(), nodeID), Missed: sliceutil.Map(p.GetMissed(), nodeID)}, nil
+func (d *decoder) reached(p *pb.Reached) Reached {
+	n := len(p.GetReached()) + len(p.GetMissed())
+	d.require(n <= MaxAsked, "a reachability report lists %d nodes, more than the limit of %d", n, MaxAsked)
+	return Reached{Reached: sliceutil.Map(p.GetReached(), nodeID), Missed: sliceutil.Map(p.GetMissed(), nodeID)}
 }
 
 // AskToPB converts the nodes that a daemon is asked to probe for reachability to their wire form.
@@ -179,9 +164,6 @@ func AskToPB(nodes []NodeAt) []*pb.NodeRef {
 	})
 }
 
-func askFromPB(nodes []*pb.NodeRef) ([]NodeAt, error) {
-	return mapErr(nodes, func(p *pb.NodeRef) (NodeAt, error) {
-		disk, err := IDFromPB[block.DiskID]("disk", p.GetDisk())
-		return NodeAt{Node: block.NodeID(p.GetNode()), Disk: disk, Address: p.GetAddress()}, err
-	})
+func (d *decoder) nodeAt(p *pb.NodeRef) NodeAt {
+	return NodeAt{Node: block.NodeID(p.GetNode()), Disk: d.id("disk", p.GetDisk()), Address: p.GetAddress()}
 }

@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -44,32 +45,30 @@ func OriginToPB(o *Origin) *pb.Origin {
 }
 
 // OriginFromPB decodes an origin and checks its size limits.
-func OriginFromPB(p *pb.Origin) (*Origin, error) {
+func OriginFromPB(p *pb.Origin) (*Origin, error) { return decode((*decoder).origin, p) }
+
+func (d *decoder) origin(p *pb.Origin) *Origin {
 	if p == nil {
-		return nil, nil //nolint:nilnil // most volumes have none
+		return nil
 	}
-	o := &Origin{
-		Store: p.GetStore(), Name: p.GetName(), Moment: block.MomentNumber(p.GetMoment()), Time: time.Unix(0, p.GetTimeNs()).UTC(),
+	d.require(len(p.GetStore()) <= MaxText && len(p.GetName()) <= MaxText, "the description of a restored volume's source has names longer than %d bytes", MaxText)
+	return &Origin{
+		Store: p.GetStore(), Cluster: d.id("cluster", p.GetCluster()), Volume: d.volumeID(p.GetVolume()), Name: p.GetName(),
+		Moment: block.MomentNumber(p.GetMoment()), Time: time.Unix(0, p.GetTimeNs()).UTC(),
 		Brought: p.GetBrought(), Loose: p.GetLoose(), LSN: block.LSN(p.GetLsn()),
 	}
-	if len(o.Store) > MaxText || len(o.Name) > MaxText {
-		return nil, block.Errorf(block.Invalid, "the description of a restored volume's source has names longer than %d bytes", MaxText)
-	}
-	var err error
-	if o.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
-		return nil, err
-	}
-	o.Volume, err = IDFromPB[block.VolumeID]("volume", p.GetVolume())
-	return o, err
 }
 
 // VolumeFromPB decodes and validates a volume.
-func VolumeFromPB(p *pb.Volume) (v Volume, err error) {
+func VolumeFromPB(p *pb.Volume) (Volume, error) { return decode((*decoder).volume, p) }
+
+func (d *decoder) volume(p *pb.Volume) Volume {
 	if p == nil {
-		return v, block.Errorf(block.Invalid, "the message has no volume")
+		d.check(block.Errorf(block.Invalid, "the message has no volume"))
+		return Volume{}
 	}
-	v = Volume{
-		Name:     p.GetName(),
+	v := Volume{
+		ID: d.volumeID(p.GetId()), Name: p.GetName(), Origin: d.origin(p.GetOrigin()),
 		Geometry: block.Geometry{Size: block.ByteCount(p.GetSize()), PGSize: block.ByteCount(p.GetPgSize())},
 		Quorum:   Quorum{Copies: int(p.GetCopies()), Write: int(p.GetWriteQuorum()), Read: int(p.GetReadQuorum())},
 		Epoch:    block.VolumeEpoch(p.GetEpoch()), Gateway: GatewayID(p.GetGateway()), Description: p.GetGatewayDescription(),
@@ -80,55 +79,34 @@ func VolumeFromPB(p *pb.Volume) (v Volume, err error) {
 		Keys: KeysFromPB(p.GetKeys()), Rewritten: block.ByteCount(p.GetRewritten()), Stored: p.GetStored(), KeysSince: block.VolumeEpoch(p.GetKeysSince()),
 		Backup: volumeBackupFromPB(p.GetBackup()),
 	}
-	if v.ID, err = IDFromPB[block.VolumeID]("volume", p.GetId()); err != nil {
-		return v, err
-	}
-	if v.Origin, err = OriginFromPB(p.GetOrigin()); err != nil {
-		return v, err
-	}
-	return v, v.Geometry.Check()
+	d.check(v.Geometry.Check())
+	return v
 }
 
 func specToPB(s VolumeSpec) *pb.CreateVolumeRequest {
-	var replaces []byte
-	if s.Replaces != (block.VolumeID{}) {
-		replaces = IDToPB(s.Replaces)
-	}
 	return &pb.CreateVolumeRequest{
 		Id: IDToPB(s.ID), Name: s.Name, Size: uint64(s.Geometry.Size), PgSize: uint64(s.Geometry.PGSize),
 		Copies: uint32(s.Quorum.Copies), WriteQuorum: uint32(s.Quorum.Write), ReadQuorum: uint32(s.Quorum.Read),
 		AllowUnplaceable: s.AllowUnplaceable, Origin: OriginToPB(s.Origin), MaxSize: uint64(s.MaxSize), Owner: string(s.Owner), Access: AccessToPB(s.Access),
-		Keys: KeysToPB(s.Keys), Replaces: replaces,
+		Keys: KeysToPB(s.Keys), Replaces: IDToPB(s.Replaces),
 	}
 }
 
 // SpecFromPB decodes and validates the specification of a new volume.
 func SpecFromPB(p *pb.CreateVolumeRequest) (s VolumeSpec, err error) {
+	var d decoder
 	s = VolumeSpec{
-		Name:     p.GetName(),
+		ID: d.volumeID(p.GetId()), Name: p.GetName(), Replaces: d.volumeID(p.GetReplaces()), Origin: d.origin(p.GetOrigin()),
 		Geometry: block.Geometry{Size: block.ByteCount(p.GetSize()), PGSize: block.ByteCount(p.GetPgSize())},
 		Quorum:   Quorum{Copies: int(p.GetCopies()), Write: int(p.GetWriteQuorum()), Read: int(p.GetReadQuorum())},
 
 		AllowUnplaceable: p.GetAllowUnplaceable(), MaxSize: block.ByteCount(p.GetMaxSize()), Owner: Owner(p.GetOwner()),
 		Keys: KeysFromPB(p.GetKeys()),
 	}
-	if s.ID, err = IDFromPB[block.VolumeID]("volume", p.GetId()); err != nil {
-		return s, err
-	}
-	if len(p.GetReplaces()) > 0 {
-		if s.Replaces, err = IDFromPB[block.VolumeID]("volume", p.GetReplaces()); err != nil {
-			return s, err
-		}
-	}
-	if s.Origin, err = OriginFromPB(p.GetOrigin()); err != nil {
-		return s, err
-	}
 	if s.Access = AccessFromPB(p.GetAccess()); s.Access.Listed() && len(s.Access.Clients) > 0 {
-		if s.Access.Clients, err = (*Access)(nil).With(AccessChange{Allow: s.Access.Clients}); err != nil {
-			return s, err
-		}
+		s.Access.Clients, err = (*Access)(nil).With(AccessChange{Allow: s.Access.Clients})
 	}
-	return s, s.Check()
+	return s, cmp.Or(d.err, err, s.Check())
 }
 
 // HealthToPB converts a segment's health to its wire form.
@@ -139,13 +117,11 @@ func HealthToPB(h SegmentHealth) *pb.SegmentHealth {
 	}
 }
 
-func healthFromPB(p *pb.SegmentHealth) (h SegmentHealth, err error) {
-	h = SegmentHealth{
-		PG: block.PGIndex(p.GetPg()), State: SegmentState(p.GetState()), SCL: block.LSN(p.GetScl()),
+func (d *decoder) segmentHealth(p *pb.SegmentHealth) SegmentHealth {
+	return SegmentHealth{
+		PG: block.PGIndex(p.GetPg()), Segment: d.id("segment", p.GetSegment()), State: SegmentState(p.GetState()), SCL: block.LSN(p.GetScl()),
 		Lag: block.ByteCount(p.GetLag()), ETA: max(time.Duration(p.GetEtaNs()), ETAUnknown), Node: block.NodeID(p.GetNode()),
 	}
-	h.Segment, err = IDFromPB[block.SegmentID]("segment", p.GetSegment())
-	return h, err
 }
 
 // RenewedToPB returns one renewal's entry in the reply to a batch of renewals.
@@ -171,45 +147,35 @@ func LeaseReportToPB(r LeaseReport) *pb.RenewLeaseRequest {
 }
 
 // LeaseReportFromPB decodes a lease renewal and checks its size limits.
-func LeaseReportFromPB(p *pb.RenewLeaseRequest) (r LeaseReport, err error) {
-	r = LeaseReport{Epoch: block.VolumeEpoch(p.GetEpoch()), Gateway: GatewayID(p.GetGateway()),
-		Unattended: p.GetUnattended(), Access: (*AccessNumber)(p.Access)}
-	if r.Volume, err = IDFromPB[block.VolumeID]("volume", p.GetVolume()); err != nil {
-		return r, err
+func LeaseReportFromPB(p *pb.RenewLeaseRequest) (LeaseReport, error) {
+	var d decoder
+	id, clients := d.volumeID(p.GetVolume()), p.GetClients().GetNames()
+	d.require(len(p.GetUnhealthy()) <= MaxUnhealthy && len(p.GetCounters()) <= MaxCounters && len(p.GetChanging()) <= MaxChanging,
+		"the lease renewal of volume %s has %d segments, %d counters and %d changes, more than %d, %d and %d",
+		id, len(p.GetUnhealthy()), len(p.GetCounters()), len(p.GetChanging()), MaxUnhealthy, MaxCounters, MaxChanging)
+	d.require(len(p.GetWentBack()) <= MaxNodes, "the lease renewal of volume %s names %d rolled-back nodes, more than %d", id, len(p.GetWentBack()), MaxNodes)
+	d.require(len(clients) <= MaxClients, "the lease renewal of volume %s names %d clients, more than %d", id, len(clients), MaxClients)
+	d.require(len(p.GetServed()) <= MaxServed, "the lease renewal of volume %s has %d clients, more than %d", id, len(p.GetServed()), MaxServed)
+	if d.err != nil {
+		return LeaseReport{}, d.err
 	}
-	if len(p.GetUnhealthy()) > MaxUnhealthy || len(p.GetCounters()) > MaxCounters || len(p.GetChanging()) > MaxChanging {
-		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s has %d segments, %d counters and %d changes, more than %d, %d and %d",
-			r.Volume, len(p.GetUnhealthy()), len(p.GetCounters()), len(p.GetChanging()), MaxUnhealthy, MaxCounters, MaxChanging)
-	}
-	if n := len(p.GetWentBack()); n > MaxNodes {
-		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s names %d rolled-back nodes, more than %d", r.Volume, n, MaxNodes)
-	}
-	if n := len(p.GetClients().GetNames()); n > MaxClients {
-		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s names %d clients, more than %d", r.Volume, n, MaxClients)
-	}
-	if n := len(p.GetServed()); n > MaxServed {
-		return r, block.Errorf(block.Invalid, "the lease renewal of volume %s has %d clients, more than %d", r.Volume, n, MaxServed)
-	}
-	r.Served = sliceutil.Map(p.GetServed(), ServedFromPB)
-	if r.Clients = p.GetClients().GetNames(); p.GetClients() == nil {
-		r.Clients = []string{""} // an older gateway, which may be serving any client
-	}
-	if r.Lacking, err = lackingFromPB(p.GetLacking()); err != nil {
-		return r, err
-	}
-	if r.Reached, err = reachedFromPB(p.GetReached()); err != nil {
-		return r, err
-	}
-	r.Changing = sliceutil.Map(p.GetChanging(), membershipFromPB)
-	r.WentBack = sliceutil.Map(p.GetWentBack(), func(n *pb.NodeStart) NodeStart {
-		return NodeStart{Node: block.NodeID(n.GetNode()), Boot: block.Boot(n.GetBoot())}
-	})
 	for name := range p.GetCounters() {
 		if len(name) > MaxText {
-			return r, block.Errorf(block.Invalid, "the lease renewal of volume %s has a counter name that is too long: %d bytes", r.Volume, len(name))
+			return LeaseReport{}, block.Errorf(block.Invalid, "the lease renewal of volume %s has a counter name that is too long: %d bytes", id, len(name))
 		}
 	}
+	if p.GetClients() == nil {
+		clients = []string{""} // an older gateway, which may be serving any client
+	}
+	r := LeaseReport{
+		Volume: id, Epoch: block.VolumeEpoch(p.GetEpoch()), Gateway: GatewayID(p.GetGateway()),
+		Unhealthy: sliceutil.Map(p.GetUnhealthy(), d.segmentHealth), Changing: sliceutil.Map(p.GetChanging(), membershipFromPB),
+		WentBack: sliceutil.Map(p.GetWentBack(), func(n *pb.NodeStart) NodeStart {
+			return NodeStart{Node: block.NodeID(n.GetNode()), Boot: block.Boot(n.GetBoot())}
+		}),
+		Clients: clients, Unattended: p.GetUnattended(), Lacking: d.lacking(p.GetLacking()), Reached: d.reached(p.GetReached()),
+		Access: (*AccessNumber)(p.Access), Served: sliceutil.Map(p.GetServed(), ServedFromPB),
+	}
 	r.Counters, r.Traffic = withoutTraffic(p.GetCounters())
-	r.Unhealthy, err = mapErr(p.GetUnhealthy(), healthFromPB)
-	return r, err
+	return r, d.err
 }

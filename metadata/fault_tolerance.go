@@ -12,7 +12,7 @@ import (
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
-// Standing is a group's fault tolerance (V6).
+// Standing is a group's fault tolerance: how many more failures still let it accept writes (V6).
 type Standing struct {
 	// Reserve is how many more copies may fail before writes block. It is negative if writes are
 	// blocked already.
@@ -54,9 +54,9 @@ type Copies struct {
 	Zones [maxSpreadZones + 2]uint32
 }
 
-// Standing returns the group's fault tolerance. The set away holds the copies that cannot be
-// reached. During a membership change, writes need both quorum sets. A copy that is still being
-// built accepts writes too.
+// Standing returns the group's fault tolerance. away is the set of copies that cannot be reached,
+// and incomplete the set of those that lack writes. During a membership change, writes need both
+// quorum sets. A copy that is still being built accepts writes too.
 func (c *Copies) Standing(q Quorum, away, incomplete uint32) Standing {
 	worst := Standing{Reserve: q.Copies, AfterZone: q.Copies, Lacking: q.Copies}
 	for _, set := range c.Sets {

@@ -32,7 +32,7 @@ type CopyStand struct {
 }
 
 // usable reports whether the copy holds a consistent state of the group, namely the state at its
-// SCL. A copy that has fetched block ranges from peers holds blocks newer than its log. It is
+// SCL (the LSN up to which it has every record). A copy that has fetched block ranges from peers is
 // inconsistent until its SCL has reached Readable, the LSN of the newest such range.
 func (c *CopyStand) usable() bool {
 	return c.Presence == CopyPresent && !c.Hydrating && c.Readable <= c.SCL
@@ -135,7 +135,7 @@ func (s *survivors) first(copies []int, of ...Presence) int {
 }
 
 // fencesAll reports whether copies were declared lost earlier and the group has not been opened
-// since. The next gateway to open the group must then fence every voter, not just a quorum (R30).
+// since. The next gateway must then fence every copy in the quorum set, not just a quorum (R30).
 func (s *survivors) fencesAll() bool {
 	return s.p.GivenUp > 0 && s.count(func(c *CopyStand) bool { return c.SCL.Epoch() > s.p.GivenUp }) == 0
 }
@@ -180,9 +180,9 @@ func (s *survivors) best() int {
 	return best
 }
 
-// chooseVoters sets plan.Voters and plan.Joined. It keeps the quorum set if the remaining voters
-// can open the group at the best copy's SCL. Otherwise the new set is the remaining voters plus the
-// usable non-voters.
+// chooseVoters sets plan.Voters and plan.Joined. It keeps the quorum set if its remaining members
+// can open the group with all the data of the best copy. Otherwise the new set is those members plus
+// the usable copies outside the set.
 func (s *survivors) chooseVoters(plan *TrustPlan) {
 	rest := slices.DeleteFunc(slices.Clone(s.p.Sets[0]), func(i int) bool {
 		return slices.Contains(plan.Lost, i) || slices.Contains(plan.Rebuild, i)

@@ -39,7 +39,7 @@ func TestTrafficTravelsAmongCounters(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		shown, err := volumeStatusFromPB(volumeStatusToPB(VolumeStatus{Volume: statusVolume, Counters: r.Counters, Traffic: r.Traffic}))
+		shown, err := decode((*decoder).volumeStatus, volumeStatusToPB(VolumeStatus{Volume: statusVolume, Counters: r.Counters, Traffic: r.Traffic}))
 		if err != nil {
 			t.Fatal(err)
 		}

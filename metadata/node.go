@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"cmp"
 	"crypto/rand"
 	"net"
 	"strconv"
@@ -37,8 +38,7 @@ func nameOf(names []string, i int) string {
 type Session [16]byte
 
 // NewSession returns a random session for a starting daemon.
-func NewSession() Session {
-	var s Session
+func NewSession() (s Session) {
 	rand.Read(s[:]) // never fails (crypto/rand)
 	return s
 }
@@ -90,21 +90,14 @@ func (o *OlderFolder) Unwrap() error { return block.Stale }
 
 // Check validates the registration. Error kind: Invalid.
 func (r NodeRegistration) Check() error {
-	if err := block.CheckName("node", string(r.Node)); err != nil {
-		return err
-	}
-	if err := block.CheckName("zone", string(r.Zone)); err != nil {
-		return err
-	}
-	if err := CheckAddress("node "+string(r.Node)+"'s address", r.Address); err != nil {
-		return err
-	}
-	if r.Machine != "" {
-		if err := block.CheckName("machine", r.Machine); err != nil {
-			return err
-		}
+	err := cmp.Or(block.CheckName("node", string(r.Node)), block.CheckName("zone", string(r.Zone)),
+		CheckAddress("node "+string(r.Node)+"'s address", r.Address))
+	if err == nil && r.Machine != "" {
+		err = block.CheckName("machine", r.Machine)
 	}
 	switch {
+	case err != nil:
+		return err
 	case r.Disk.IsZero():
 		return block.Errorf(block.Invalid, "node %s registers without a disk id", r.Node)
 	case r.Boot == 0:
@@ -212,8 +205,8 @@ type Heartbeat struct {
 	// Machine is as in NodeRegistration. Below cluster version 5 the service did not store it, so a
 	// daemon that registered then has to register again.
 	Machine string
-	// Whole acknowledges HeartbeatReply.Whole. It lists the volumes for which every segment
-	// descriptor on this node now records that the volume has copied all its data from its origin.
+	// Whole acknowledges HeartbeatReply.Whole. It lists the restored volumes whose segment
+	// descriptors on this node all record that the volume has copied all its data from the backup.
 	Whole []block.VolumeID
 }
 
@@ -253,8 +246,7 @@ type HeartbeatReply struct {
 	// Ask lists nodes that the leader does not hear from. This node should report whether it can
 	// reach them (H7).
 	Ask []NodeAt
-	// Keep is a detached volume for which the node should act as repair worker, or zero if there is
-	// none.
+	// Keep is a detached volume that the node should open and repair; zero if there is none.
 	Keep block.VolumeID
 	// Fence lists volumes that the node should open and close at once, to fence their gateways
 	// (U4).

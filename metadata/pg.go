@@ -43,9 +43,9 @@ type PGConfig struct {
 	// zone, and replaced ones that their nodes have not deleted yet. A gateway that missed the
 	// membership change may still read from them, and opening the volume does not fence them (R14).
 	Departed int
-	// Reached is an LSN that one of the copies had when lost metadata was recovered. If a gateway
-	// that opens the group finds only lower LSNs, the copies that answered are behind or were
-	// rolled back (D14).
+	// Reached is the highest LSN that a copy had at a forced recovery of the metadata service or of
+	// this group. If a gateway that opens the group finds only lower LSNs, the copies that answered
+	// are behind or were rolled back (D14).
 	Reached block.LSN
 	// GivenUp is the volume's epoch at the time when copies that the group needed for a write
 	// quorum were declared lost, or 0 if none were. Until the group has been opened in a later

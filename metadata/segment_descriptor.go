@@ -1,6 +1,8 @@
 package metadata
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -42,13 +44,13 @@ func (c Card) Encode() ([]byte, error) {
 // OpenCard parses the output of Encode. Error kind: Corrupt.
 func OpenCard(b []byte) (c Card, err error) {
 	p := &pb.Card{}
-	if err := proto.Unmarshal(b, p); err != nil {
+	if err = proto.Unmarshal(b, p); err == nil {
+		c.Volume, err = VolumeFromPB(p.GetVolume())
+	}
+	if err != nil {
 		return c, block.Wrap(block.Corrupt, err, "decoding a segment descriptor of %d bytes", len(b))
 	}
-	if c.Volume, err = VolumeFromPB(p.GetVolume()); err != nil {
-		return c, block.Wrap(block.Corrupt, err, "decoding a segment descriptor of %d bytes", len(b))
-	}
-	page, err := pgPageFromPB(p.GetGroup())
+	page, err := decode((*decoder).pgPage, p.GetGroup())
 	if err != nil || len(page.PGs) != 1 {
 		return c, block.Wrap(block.Corrupt, err, "the metadata stored with a segment of volume %s describes %d groups instead of one", c.Volume.ID, len(page.PGs))
 	}
@@ -128,31 +130,20 @@ func listingToPB(l Listing) *pb.ListCopiesRequest {
 }
 
 // ListingFromPB decodes and validates one part of a listing.
-func ListingFromPB(p *pb.ListCopiesRequest) (l Listing, err error) {
-	l = Listing{
-		Node: block.NodeID(p.GetNode()), Zone: block.Zone(p.GetZone()), Boot: block.Boot(p.GetBoot()), Length: block.LogLength(p.GetLength()),
-		Part: p.GetPart(), More: p.GetMore(), Failed: p.GetFailed(),
+func ListingFromPB(p *pb.ListCopiesRequest) (Listing, error) {
+	d := decoder{err: cmp.Or(block.CheckName("node", p.GetNode()), block.CheckName("zone", p.GetZone()))}
+	l := Listing{
+		Node: block.NodeID(p.GetNode()), Zone: block.Zone(p.GetZone()), Disk: d.id("disk", p.GetDisk()), Boot: block.Boot(p.GetBoot()),
+		Length: block.LogLength(p.GetLength()), Cluster: d.id("cluster", p.GetCluster()), Part: p.GetPart(), More: p.GetMore(), Failed: p.GetFailed(),
 	}
-	if err := block.CheckName("node", p.GetNode()); err != nil {
-		return l, err
+	n := len(p.GetCopies())
+	d.require(n <= MaxListed && !l.Disk.IsZero(), "node %s, disk %s, lists %d segments in one message, more than the limit of %d", l.Node, l.Disk, n, MaxListed)
+	if d.err != nil {
+		return l, d.err
 	}
-	if err := block.CheckName("zone", p.GetZone()); err != nil {
-		return l, err
-	}
-	if l.Disk, err = IDFromPB[block.DiskID]("disk", p.GetDisk()); err != nil {
-		return l, err
-	}
-	if l.Cluster, err = IDFromPB[block.ClusterID]("cluster", p.GetCluster()); err != nil {
-		return l, err
-	}
-	if n := len(p.GetCopies()); n > MaxListed || l.Disk.IsZero() {
-		return l, block.Errorf(block.Invalid, "node %s, disk %s, lists %d segments in one message, more than the limit of %d", l.Node, l.Disk, n, MaxListed)
-	}
-	l.Copies, err = mapErr(p.GetCopies(), func(p *pb.ListedCopy) (c ListedCopy, err error) {
-		c = ListedCopy{Membership: block.MembershipEpoch(p.GetMembership()), Promised: block.VolumeEpoch(p.GetPromised()),
-			Card: p.GetCard(), SCL: block.LSN(p.GetScl())}
-		c.SegmentRef, err = segmentRefFromPB(p.GetRef())
-		return c, err
+	l.Copies = sliceutil.Map(p.GetCopies(), func(p *pb.ListedCopy) ListedCopy {
+		return ListedCopy{SegmentRef: d.segmentRef(p.GetRef()), Membership: block.MembershipEpoch(p.GetMembership()),
+			Promised: block.VolumeEpoch(p.GetPromised()), Card: p.GetCard(), SCL: block.LSN(p.GetScl())}
 	})
-	return l, err
+	return l, d.err
 }

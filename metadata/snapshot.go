@@ -35,11 +35,7 @@ func CheckSnapshotName(name string) error {
 
 // SnapshotToPB converts a snapshot to its wire form.
 func SnapshotToPB(s Snapshot) *pb.Snapshot {
-	p := &pb.Snapshot{Name: s.Name, Moment: uint64(s.Moment), TimeNs: s.Time.UnixNano()}
-	if !s.For.IsZero() {
-		p.For = IDToPB(s.For)
-	}
-	return p
+	return &pb.Snapshot{Name: s.Name, Moment: uint64(s.Moment), TimeNs: s.Time.UnixNano(), For: IDToPB(s.For)}
 }
 
 // SnapshotFromPB converts a snapshot from its wire form.

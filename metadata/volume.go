@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -82,24 +83,11 @@ func (s VolumeSpec) Check() error {
 	if s.ID.IsZero() {
 		return block.Errorf(block.Invalid, "volume %q has no id", s.Name)
 	}
-	if err := block.CheckNewVolumeName(s.Name); err != nil {
-		return err
+	err := cmp.Or(block.CheckNewVolumeName(s.Name), s.Owner.Check(), s.Geometry.Check(), CheckMaxSize(s.Geometry, s.MaxSize))
+	if err == nil && s.Keys != nil {
+		err = s.Keys.Check()
 	}
-	if err := s.Owner.Check(); err != nil {
-		return err
-	}
-	if err := s.Geometry.Check(); err != nil {
-		return err
-	}
-	if err := CheckMaxSize(s.Geometry, s.MaxSize); err != nil {
-		return err
-	}
-	if s.Keys != nil {
-		if err := s.Keys.Check(); err != nil {
-			return err
-		}
-	}
-	return s.Quorum.Check()
+	return cmp.Or(err, s.Quorum.Check())
 }
 
 // CheckMaxSize checks that a volume can grow automatically up to the size most. Zero turns
@@ -310,8 +298,8 @@ type Opened struct {
 	// FormerFor is a lower bound on how long the previous epoch was the current one, or 0 if that
 	// is unknown.
 	FormerFor time.Duration
-	// Waiting lists the clients of a former gateway that may still be waiting to reconnect with
-	// their cached state.
+	// Waiting lists the clients of a previous gateway that may still be waiting to reconnect and
+	// resume with their cached state.
 	Waiting []string
 	// Attached lists the clients that may reconnect. It is empty if nothing is known about them.
 	Attached []Attachment
