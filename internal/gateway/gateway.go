@@ -215,10 +215,7 @@ func (g *Gateway) fail(err error) {
 func awaitCluster(ctx context.Context, client *metadata.Client) (metadata.ClusterInfo, error) {
 	for {
 		info, err := client.ClusterInfo(ctx)
-		if err == nil || !errors.Is(err, block.Unavailable) || ctx.Err() != nil {
-			return info, err
-		}
-		if !clock.Sleep(ctx, clock.Real(), 100*time.Millisecond) {
+		if !errors.Is(err, block.Unavailable) || !clock.Sleep(ctx, clock.Real(), 100*time.Millisecond) {
 			return info, err
 		}
 	}

@@ -47,16 +47,8 @@ func (k *keyCheck) run(ctx context.Context) {
 	if len(k.keys.names) == 0 {
 		return
 	}
-	tick := time.NewTicker(keyCheckPoll)
-	defer tick.Stop()
-	for {
-		k.step(ctx)
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
+	k.step(ctx)
+	clock.Every(ctx, keyCheckPoll, func() { k.step(ctx) })
 }
 
 // step renews the Vault token and checks the keys, each if it is due.

@@ -166,16 +166,12 @@ func backupCollector(uploads func() []upload.Status, waits func() map[string]tim
 				if !s.Since.IsZero() {
 					lag = max(0, time.Since(s.Since).Seconds())
 				}
-				failing := 0.0
-				if s.Err != nil {
-					failing = 1
-				}
 				backupLag.Emit(ch, lag, s.Name)
 				backupWaiting.Emit(ch, float64(s.Waiting), s.Name)
 				backupBehind.Emit(ch, float64(s.Behind), s.Name)
 				backupStored.Emit(ch, float64(s.Stored), s.Name)
 				backupPacks.Emit(ch, float64(s.Packs), s.Name)
-				backupFailing.Emit(ch, failing, s.Name)
+				backupFailing.Emit(ch, metrics.Bool(s.Err != nil), s.Name)
 			}
 			for name, since := range closed {
 				backupLag.Emit(ch, max(0, time.Since(since).Seconds()), name)

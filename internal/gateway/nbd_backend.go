@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/sextantdisk/sextant/attach/greet"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/suggest"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/nbd"
@@ -48,7 +49,7 @@ func (b *backend) List(ctx context.Context, caller nbd.Caller) ([]nbd.Export, er
 			out = append(out, export(v, v.Geometry.Size))
 		}
 	}
-	sort.Slice(out, func(i, j int) bool { return out[i].Name < out[j].Name })
+	slices.SortFunc(out, func(a, b nbd.Export) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
@@ -120,9 +121,7 @@ func (b *backend) find(ctx context.Context, caller nbd.Caller, name string) (met
 	if err != nil {
 		return metadata.Volume{}, asked, err
 	}
-	if name = asked.Volume; name == "" {
-		name = DefaultVolume
-	}
+	name = cmp.Or(asked.Volume, DefaultVolume)
 	if err := block.CheckName("volume", name); err != nil {
 		return metadata.Volume{}, asked, block.Wrap(block.NotFound, err, "no such export")
 	}
@@ -166,12 +165,8 @@ func (b *backend) errNoVolume(ctx context.Context, caller nbd.Caller, client met
 	if c := client.String(); c != "" {
 		suffix = " for client " + c
 	}
-	var names []string
-	if all, err := b.List(ctx, caller); err == nil {
-		for _, e := range all {
-			names = append(names, e.Name)
-		}
-	}
+	all, _ := b.List(ctx, caller) // if this fails, no name is suggested
+	names := sliceutil.Map(all, func(e nbd.Export) string { return e.Name })
 	return block.Errorf(block.NotFound, "no volume %s%s%s", name, suffix, suggest.DidYouMean(suggest.Closest(name, names)))
 }
 

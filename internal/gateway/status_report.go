@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -41,20 +42,15 @@ func (r *reporter) start(checks ...func(context.Context)) {
 }
 
 func (r *reporter) run(ctx context.Context) {
-	tick := time.NewTicker(metadata.GatewayReportEvery)
-	defer tick.Stop()
-	for {
+	send := func() {
 		report := metadata.GatewayReport{Gateway: r.id, Address: r.address}
 		for _, notices := range r.notices {
 			report.Notices = append(report.Notices, notices()...)
 		}
 		r.send(ctx, report, metadata.GatewayReportEvery)
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
 	}
+	send()
+	clock.Every(ctx, metadata.GatewayReportEvery, send)
 }
 
 func (r *reporter) send(ctx context.Context, report metadata.GatewayReport, timeout time.Duration) {
@@ -80,7 +76,7 @@ func (r *reporter) stop() {
 }
 
 // certificateNotices returns a status notice if the gateway's own certificates expire soon.
-// counters is the result of expiryCounter, the form in which older leaders get this information.
+// counters is the result of ClientTLS.expiryCounter.
 func certificateNotices(counters map[string]uint64) []metadata.GatewayNotice {
 	seconds, soon := counters[metadata.CounterCertificate]
 	if !soon {

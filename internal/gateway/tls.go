@@ -108,8 +108,8 @@ func (t ClientTLS) RegisterMetrics(m metrics.Registry) {
 	})
 }
 
-// openByDefault reports whether network clients are admitted without a certificate only by default:
-// the gateway has cluster certificates, but the operator has not set --tls (L16).
+// openByDefault reports whether the gateway admits network clients without a certificate only
+// because the operator has set --certs but not --tls (L16).
 func (t ClientTLS) openByDefault(listeners []net.Listener) bool {
 	return t.implicit && slices.ContainsFunc(listeners, func(ln net.Listener) bool { return ln.Addr().Network() != "unix" })
 }

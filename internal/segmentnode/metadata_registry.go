@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/wireclient"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/metadata"
@@ -69,7 +70,8 @@ func (r *Registry) Register(ctx context.Context, reg segmentd.Registration) (blo
 		Node: id.Node, Zone: id.Zone, Address: reg.Address, Disk: id.Disk, Boot: id.Boot,
 		Capacity: reg.Capacity, Format: id.Format, Cluster: id.Cluster,
 		Level: metadata.Level, Length: reg.Length, Doubted: reg.Doubted,
-		Session: metadata.Session(id.Start), Former: sessions(id.Former), Machine: reg.Machine,
+		Session: metadata.Session(id.Start), Machine: reg.Machine,
+		Former: sliceutil.Map(id.Former, func(s segmentd.StartID) metadata.Session { return metadata.Session(s) }),
 	})
 	if errors.Is(err, block.Unavailable) && r.Client.WantsLists() && !id.Cluster.IsZero() {
 		err = r.sendInventory(ctx, id, reg.Length, reg.Copies, err)
@@ -78,13 +80,6 @@ func (r *Registry) Register(ctx context.Context, reg segmentd.Registration) (blo
 		return cluster, &segmentd.Older{Take: older.Take, Why: older.Why}
 	}
 	return cluster, err
-}
-
-func sessions(starts []segmentd.StartID) (all []metadata.Session) {
-	for _, s := range starts {
-		all = append(all, metadata.Session(s))
-	}
-	return all
 }
 
 // Heartbeat implements segmentd.Registry. It also passes orders on to the repair worker.

@@ -42,7 +42,7 @@ func (*logMetrics) Failed(error) {}
 // RegisterMetrics registers the metrics of a segment daemon and its log store. All log figures come
 // from one snapshot of its statistics, and the daemon's from one report.
 func RegisterMetrics(m metrics.Registry, s *segmentd.Server) {
-	m.MustRegister(logCollector(s), reportCollector(s))
+	m.MustRegister(snapshotCollector(s.LogStats, logStatsMetrics, nil), reportCollector(s))
 	m.Gauge("log_failed", "1 if the disk has failed, so that the log accepts no more writes.", func() float64 { return metrics.Bool(s.Failed() != nil) })
 	m.Gauge("segment_connections", "Gateways and peers that are connected.", func() float64 { return float64(s.Conns()) })
 	n := s.Counters()
@@ -62,8 +62,8 @@ type snapshotMetric[T any] struct {
 	value func(*T) float64
 }
 
-// snapshotCollector returns a collector that calls snapshot once and emits all metrics from the result. If
-// more is not nil, it emits the labeled series.
+// snapshotCollector returns a collector that calls snapshot once per scrape, and emits all metrics
+// from the result. If more is not nil, it is called to emit the series that have labels.
 func snapshotCollector[T any](snapshot func() T, all []snapshotMetric[T], more func(ch chan<- prometheus.Metric, now *T)) metrics.Collector {
 	c := metrics.Collector{Read: func(ch chan<- prometheus.Metric) {
 		now := snapshot()
@@ -111,10 +111,6 @@ var logStatsMetrics = []snapshotMetric[logstore.Stats]{
 	logGauge("log_queue_tickets", "Appends that are queued for the next group commit.", func(st *logstore.Stats) float64 { return float64(st.Queued) }),
 	logGauge("log_queue_bytes", "Bytes of payload in appends that are queued or being written.",
 		func(st *logstore.Stats) float64 { return float64(st.QueuedBytes) }),
-}
-
-func logCollector(s *segmentd.Server) metrics.Collector {
-	return snapshotCollector(s.LogStats, logStatsMetrics, nil)
 }
 
 func reportGauge(name, help string, of func(*segmentd.Report) float64) snapshotMetric[segmentd.Report] {

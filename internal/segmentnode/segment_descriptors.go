@@ -3,6 +3,7 @@ package segmentnode
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -14,30 +15,24 @@ import (
 // volumeCache caches answers from the metadata service: volumes whose descriptors have not changed
 // since they were fetched, and whether the cluster version supports segment descriptors.
 type volumeCache struct {
-	mu           sync.Mutex
-	volumes      map[block.VolumeID]metadata.Volume
-	descriptors  bool
+	mu      sync.Mutex
+	volumes map[block.VolumeID]metadata.Volume
+
+	descriptors  atomic.Bool
 	seedPosition sync.Once // gives the metadata client the result of highestPosition
 }
 
 // descriptorsSupported reports whether the cluster version supports segment descriptors. The version never
 // decreases, so a positive answer is cached.
 func (r *Registry) descriptorsSupported(ctx context.Context) (bool, error) {
-	k := &r.cache
-	k.mu.Lock()
-	supported := k.descriptors
-	k.mu.Unlock()
-	if supported {
-		return true, nil
+	if !r.cache.descriptors.Load() {
+		info, err := r.Client.ClusterInfo(ctx)
+		if err != nil || info.Level < metadata.CardLevel {
+			return false, err
+		}
+		r.cache.descriptors.Store(true)
 	}
-	info, err := r.Client.ClusterInfo(ctx)
-	if err != nil {
-		return false, err
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.descriptors = info.Level >= metadata.CardLevel
-	return k.descriptors, nil
+	return true, nil
 }
 
 func (k *volumeCache) get(id block.VolumeID) (metadata.Volume, bool) {
@@ -135,9 +130,9 @@ func highestPosition(reg *segmentd.Registration) (at metadata.Position) {
 // inventoryTimeout bounds how long a daemon spends reporting its segments.
 const inventoryTimeout = 5 * time.Second
 
-// sendInventory sends this daemon's segment inventory to a metadata member that is in forced recovery. It is
-// called after an RPC has timed out with the error why. It returns why, or its own error if the
-// listing fails.
+// sendInventory sends the list of this daemon's segments to a metadata member that is recovering
+// lost metadata. why is the error of the call that found no leader. sendInventory returns why, or
+// its own error if the list cannot be sent.
 func (r *Registry) sendInventory(ctx context.Context, id segmentd.Identity, length block.LogLength,
 	copies func() ([]segmentd.ListedCopy, error), why error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inventoryTimeout)

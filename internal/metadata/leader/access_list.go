@@ -37,8 +37,7 @@ func (ld *Leader) ChangeAccess(ctx context.Context, req *pb.ChangeAccessRequest)
 	r, err := ld.raft.Propose(ctx, &pb.Command{
 		Event: NewEvent(metadata.EventAccessChanged, "volume "+v.Name, "%s", accessChanges(req)),
 		Body: &pb.Command_ChangeAccess{ChangeAccess: &pb.ChangeAccess{
-			Id:    metadata.IDToPB(v.ID),
-			Allow: metadata.AllowedToPB(change.Allow), Disallow: change.Disallow, All: change.All,
+			Id: metadata.IDToPB(v.ID), Allow: metadata.AllowedToPB(change.Allow), Disallow: change.Disallow, All: change.All,
 		}},
 	})
 	if err == nil {
@@ -141,9 +140,9 @@ func (m *memory) gatewayWithoutLists(v metadata.Volume) string {
 	return string(v.Gateway)
 }
 
-// idleWithRevocation returns the idle volumes on which a client's loss of access is not enforced
-// yet. They get an ordinary repair worker, which fences the old gateway even if all segment daemons
-// are too old to fence on request (access_revocation.go).
+// idleWithRevocation returns the volumes without an active gateway on which a client's loss of
+// access is not enforced yet. They get an ordinary repair worker. By opening the volume it fences the
+// old gateway, even if all segment daemons are too old to fence on request.
 func idleWithRevocation(volumes []repair.Volume) (all []block.VolumeID) {
 	for i := range volumes {
 		if v := &volumes[i]; v.Idle && v.AccessWaits {

@@ -19,21 +19,19 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// schedule holds the leader's ledger.Scheduler. Lock order: schedule.mu, the FSM's lock,
+// schedule holds the leader's scheduler of backup tasks. Lock order: schedule.mu, the FSM's lock,
 // memory.mu.
 type schedule struct {
-	started time.Duration // the clock's Elapsed when this process started
-	random  io.Reader     // for the backup's tokens; read under mu
-	mu      struct {
-		sync.Mutex
-		scheduler *ledger.Scheduler // nil until this term first needs it
-	}
+	started   time.Duration // the clock's Elapsed when this process started
+	random    io.Reader     // for the backup's tokens; read under mu
+	mu        sync.Mutex
+	scheduler *ledger.Scheduler // nil until this term first needs it
 }
 
 func (s *schedule) reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.scheduler = nil
+	s.scheduler = nil
 }
 
 // backupView is the scheduler together with the state, as of one Raft index.
@@ -58,10 +56,10 @@ func (ld *Leader) viewBackup(fn func(backupView) error) (err error) {
 			return
 		}
 		env := &ledger.Env{Ledger: l, Now: ld.ClusterTime(l), Elapsed: ld.mem.clock.Elapsed(), Holder: ld.mem.holder}
-		if s.mu.scheduler == nil {
-			s.mu.scheduler = ledger.NewScheduler(env, env.Now.Add(s.started-env.Elapsed))
+		if s.scheduler == nil {
+			s.scheduler = ledger.NewScheduler(env, env.Now.Add(s.started-env.Elapsed))
 		}
-		err = fn(backupView{s.mu.scheduler, env, st})
+		err = fn(backupView{s.scheduler, env, st})
 	})
 	return err
 }
@@ -109,10 +107,8 @@ func (ld *Leader) TickBackup(ctx context.Context, force bool) error {
 // syncHead commits the head (the newest restore point) that a volume's uploading gateway has
 // reported, if it is not committed yet.
 func (ld *Leader) syncHead(ctx context.Context, id block.VolumeID) error {
-	var (
-		r     record.Report
-		waits bool
-	)
+	var r record.Report
+	var waits bool
 	_ = ld.viewBackup(func(v backupView) error { // below version 7 nothing is pending
 		r, waits = v.Pending(v.env, id)
 		return nil

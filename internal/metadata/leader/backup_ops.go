@@ -65,10 +65,8 @@ func (ld *Leader) ChangeBackup(ctx context.Context, op *backuppb.Op, admin bool)
 	if err := ld.commitPending(ctx, op, id); err != nil {
 		return nil, err
 	}
-	var (
-		commit bool
-		event  *pb.Event
-	)
+	var commit bool
+	var event *pb.Event
 	err := ld.viewBackup(func(v backupView) (err error) {
 		if !admin && needsAdmin(v, op) {
 			return block.Errorf(block.Mismatch, "this change to the backup requires an admin certificate")

@@ -20,11 +20,9 @@ import (
 // Gateways repeat these reports, so a new leader soon has them, and the report of a dead gateway
 // expires.
 type backupReports struct {
-	clock clock.Clock
-	mu    struct {
-		sync.Mutex
-		reports map[metadata.GatewayID]backupReport
-	}
+	clock   clock.Clock
+	mu      sync.Mutex
+	reports map[metadata.GatewayID]backupReport
 }
 
 type backupReport struct {
@@ -36,29 +34,27 @@ type backupReport struct {
 const maxBackupReports = 1000
 
 func newBackupReports(c clock.Clock) *backupReports {
-	b := &backupReports{clock: c}
-	b.mu.reports = map[metadata.GatewayID]backupReport{}
-	return b
+	return &backupReports{clock: c, reports: map[metadata.GatewayID]backupReport{}}
 }
 
 func (b *backupReports) record(t metadata.BackupTrouble) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.expireLocked()
-	delete(b.mu.reports, t.Gateway)
+	delete(b.reports, t.Gateway)
 	if t.Why == "" && len(t.Volumes) == 0 {
 		return nil
 	}
-	if len(b.mu.reports) >= maxBackupReports {
+	if len(b.reports) >= maxBackupReports {
 		return block.Errorf(block.Invalid, "too many gateways report backup failures (limit %d)", maxBackupReports)
 	}
-	b.mu.reports[t.Gateway] = backupReport{t, b.clock.Now()}
+	b.reports[t.Gateway] = backupReport{t, b.clock.Now()}
 	return nil
 }
 
 func (b *backupReports) expireLocked() {
 	now := b.clock.Now()
-	maps.DeleteFunc(b.mu.reports, func(_ metadata.GatewayID, t backupReport) bool { return now.Sub(t.at) >= metadata.BackupTroubleFor })
+	maps.DeleteFunc(b.reports, func(_ metadata.GatewayID, t backupReport) bool { return now.Sub(t.at) >= metadata.BackupTroubleFor })
 }
 
 // list returns the reports that have not expired, sorted by gateway.
@@ -66,7 +62,7 @@ func (b *backupReports) list() (all []metadata.BackupTrouble) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.expireLocked()
-	for _, t := range b.mu.reports {
+	for _, t := range b.reports {
 		all = append(all, t.BackupTrouble)
 	}
 	slices.SortFunc(all, func(x, y metadata.BackupTrouble) int { return cmp.Compare(x.Gateway, y.Gateway) })
@@ -81,10 +77,8 @@ func (ld *Leader) BeginBackup(ctx context.Context, gateway, dir string) error {
 	ld.beginBackupMu.Lock()
 	defer ld.beginBackupMu.Unlock()
 	begun := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s has started the backup in %s", gateway, dir)
-	var (
-		texts  setting.Texts
-		events []metadata.Event
-	)
+	var texts setting.Texts
+	var events []metadata.Event
 	ld.fsm.View(func(st *state.State) { texts, events = st.Texts(), st.Events() })
 	switch {
 	case texts[setting.Backup.Name] != dir:

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -103,11 +104,8 @@ func (ld *Leader) skewedClocks(self metadata.MemberID, now time.Time) (all []met
 	readings := ld.mem.clocks.read()
 	for _, id := range slices.Sorted(maps.Keys(readings)) {
 		if skew := readings[id].Sub(now).Abs(); skew > maxClockSkew {
-			if id == "" {
-				id = self
-			}
 			all = append(all, metadata.Problem{
-				Code: metadata.ProblemMemberClock, Subject: "member " + string(id), Aside: true, Do: "synchronize it, for example with NTP",
+				Code: metadata.ProblemMemberClock, Subject: "member " + string(cmp.Or(id, self)), Aside: true, Do: "synchronize it, for example with NTP",
 				What: fmt.Sprintf("its clock is %v off the cluster's time; restore points get wrong times if most members' clocks are wrong",
 					skew.Round(time.Second)),
 			})

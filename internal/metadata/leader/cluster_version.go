@@ -4,9 +4,8 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
@@ -70,17 +69,14 @@ func (ld *Leader) raiseVersion(ctx context.Context) error {
 // version. Error kinds: Version: a member supports only an older version; Unavailable: a member
 // does not answer.
 func (ld *Leader) checkAllSupportVersion(ctx context.Context) error {
-	var asking errgroup.Group
+	var asking sync.WaitGroup
 	var errs [metadata.MaxMembers]error
 	for i, m := range ld.raft.Members() {
 		if m.ID != ld.raft.ID() && i < len(errs) {
-			asking.Go(func() error {
-				errs[i] = ld.checkSupportsVersion(ctx, m)
-				return nil
-			})
+			asking.Go(func() { errs[i] = ld.checkSupportsVersion(ctx, m) })
 		}
 	}
-	_ = asking.Wait() // the errors are in errs
+	asking.Wait()
 	kind, missing := block.Unavailable, []string(nil)
 	for _, err := range errs {
 		if err != nil {

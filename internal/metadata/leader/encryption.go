@@ -27,10 +27,8 @@ const (
 // missingKeys tracks, by volume, the gateways that have yet to call again with unwrapped keys.
 type missingKeys struct {
 	clock clock.Clock
-	mu    struct {
-		sync.Mutex
-		asked map[block.VolumeID]keyRequest
-	}
+	mu    sync.Mutex
+	asked map[block.VolumeID]keyRequest
 }
 
 // keyRequest records the last gateway that tried to open a volume without its keys. since and last
@@ -45,27 +43,27 @@ func (m *missingKeys) record(id block.VolumeID, g metadata.GatewayID, has bool) 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.clock.Now()
-	maps.DeleteFunc(m.mu.asked, func(_ block.VolumeID, a keyRequest) bool { return now.Sub(a.last) >= missingKeysTTL })
-	a, known := m.mu.asked[id]
+	maps.DeleteFunc(m.asked, func(_ block.VolumeID, a keyRequest) bool { return now.Sub(a.last) >= missingKeysTTL })
+	a, known := m.asked[id]
 	if has {
-		delete(m.mu.asked, id)
+		delete(m.asked, id)
 		return
 	}
 	if !known {
 		a.since = now
 	}
 	a.gateway, a.last = g, now
-	if m.mu.asked == nil {
-		m.mu.asked = map[block.VolumeID]keyRequest{}
+	if m.asked == nil {
+		m.asked = map[block.VolumeID]keyRequest{}
 	}
-	m.mu.asked[id] = a
+	m.asked[id] = a
 }
 
 // gatewayFor returns the gateway that lacks the keys of a volume, or "" if none is known.
 func (m *missingKeys) gatewayFor(id block.VolumeID) metadata.GatewayID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	a, now := m.mu.asked[id], m.clock.Now()
+	a, now := m.asked[id], m.clock.Now()
 	if now.Sub(a.since) < unwrapTimeout || now.Sub(a.last) >= missingKeysTTL {
 		return ""
 	}

@@ -78,8 +78,8 @@ func TestE9GatewayWithoutKeysCannotTakeOver(t *testing.T) {
 func TestE9StatusNamesGatewaysWithoutKeys(t *testing.T) {
 	k, id := &missingKeys{clock: clock.Real()}, block.VolumeID{1}
 	later := func(d time.Duration) { // simulates the passage of d
-		for id, a := range k.mu.asked {
-			k.mu.asked[id] = keyRequest{a.gateway, a.since.Add(-d), a.last.Add(-d)}
+		for id, a := range k.asked {
+			k.asked[id] = keyRequest{a.gateway, a.since.Add(-d), a.last.Add(-d)}
 		}
 	}
 	expect := func(when string, want metadata.GatewayID) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -102,10 +103,7 @@ func (ld *Leader) commitEvents(ctx context.Context) {
 	if len(events) == 0 {
 		return
 	}
-	c := &pb.NoteEvents{}
-	for _, e := range events {
-		c.Events = append(c.Events, metadata.EventToPB(e))
-	}
+	c := &pb.NoteEvents{Events: sliceutil.Map(events, metadata.EventToPB)}
 	if _, err := ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_NoteEvents{NoteEvents: c}}); err != nil && ctx.Err() == nil {
 		ld.log.Warn("cannot commit events", "err", err)
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/repair"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -18,10 +19,7 @@ func (ld *Leader) setStanding(st *metadata.Status, missing map[block.SegmentID]b
 		return
 	}
 	bad := ld.findUnhealthy(st.Nodes, missing, excused)
-	volumes := make([]metadata.Volume, len(st.Volumes))
-	for i := range st.Volumes {
-		volumes[i] = st.Volumes[i].Volume
-	}
+	volumes := sliceutil.Map(st.Volumes, func(vs metadata.VolumeStatus) metadata.Volume { return vs.Volume })
 	for i, reported := range ld.mem.repairVolumes(volumes) {
 		vs := &st.Volumes[i]
 		if reported.Deleting {

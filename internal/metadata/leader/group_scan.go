@@ -23,8 +23,8 @@ func (ld *Leader) eachGroup(id block.VolumeID, visit func(metadata.PGConfig)) {
 	}
 }
 
-// eachSeen calls visit for every group of a volume that has copies. marks holds two sets of nodes,
-// and Seen.Marked and Seen.Noted flag the group's copies on the first and the second set.
+// eachSeen calls visit for every group of a volume that has copies, with the group as bit sets.
+// marks holds two sets of nodes. Seen.Marked and Seen.Noted are the group's copies on each set.
 func (ld *Leader) eachSeen(id block.VolumeID, marks *state.Marks, visit func(*state.State, *state.Seen)) {
 	for from, more := block.PGIndex(0), true; more; {
 		ld.fsm.View(func(s *state.State) {

@@ -22,9 +22,9 @@ type notices struct {
 	}
 }
 
-// trustOrder is an operator's declaration that a stale copy is complete. It applies only to the
-// boot of the daemon that reported the copy as stale, because the daemon may restart on an even
-// older directory that lacks more data (D3).
+// trustOrder is an operator's declaration that a stale copy is complete. It applies only until the
+// daemon that reported the copy as stale restarts, because the daemon may restart on an even older
+// directory that lacks more data (D3).
 type trustOrder struct {
 	boot block.Boot
 	scl  block.LSN // the SCL at which the copy counts as complete
@@ -66,8 +66,8 @@ func (n *notices) takeScrub(id block.NodeID) bool {
 	return want
 }
 
-// trust records that copies are declared complete if they have every record up to scl. Each copy
-// maps to the boot of the daemon that reported it.
+// trust records that stale copies count as complete once they have every record up to scl. copies
+// maps each to the boot number of the daemon that reported it.
 func (n *notices) trust(copies map[metadata.SegmentRef]block.Boot, scl block.LSN) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -76,8 +76,8 @@ func (n *notices) trust(copies map[metadata.SegmentRef]block.Boot, scl block.LSN
 	}
 }
 
-// trustOf returns the copies that were declared complete and that this boot of a daemon still
-// reports as stale.
+// trustOf returns the copies that an operator has declared complete, and that the daemon still
+// reports as stale. boot is the daemon's boot number.
 func (n *notices) trustOf(boot block.Boot, reports []metadata.SegmentReport) (all []metadata.TrustedSegment) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -197,7 +197,7 @@ func (m *memory) awaitFree(ctx context.Context, from requester, asked grantSeq, 
 	}
 }
 
-// describeLease fills in v's lease fields.
+// describeLease fills in the fields of v that depend on its lease: Leased, LeaseAge and AccessWaits.
 func (m *memory) describeLease(v *metadata.Volume) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -131,9 +131,9 @@ func (l *lease) sameNameHint(asks string) string {
 	return ""
 }
 
-// When its gateway dies, a client that has given a name waits for another one. It resumes, with its
-// cached state intact, as soon as one answers. Meanwhile, no other client may mount the volume, and
-// it must not be renamed or deleted. So the leader remembers such clients until they reconnect.
+// When its gateway dies, a client that has given a name waits for another gateway, and then resumes
+// with its cached state intact. Meanwhile, no other client may mount the volume, and it must not be
+// renamed or deleted. So the leader remembers such clients, called orphans, until they reconnect.
 
 // orphanTTL is how long the leader remembers a waiting client. It matches the default wait of
 // 'sextant attach'.

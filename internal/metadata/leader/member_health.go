@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -15,10 +16,8 @@ const healthCheckEvery = time.Second
 // memberHealth holds what the leader knows about the health of the other members (rule H18). It is reset
 // for each leadership term.
 type memberHealth struct {
-	mu struct {
-		sync.Mutex
-		of map[metadata.MemberID]healthResult
-	}
+	mu sync.Mutex
+	of map[metadata.MemberID]healthResult
 }
 
 // healthResult is the result of the health checks of one member.
@@ -32,18 +31,15 @@ type healthResult struct {
 func (h *memberHealth) reset() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.mu.of = make(map[metadata.MemberID]healthResult)
+	h.of = make(map[metadata.MemberID]healthResult)
 }
 
 // recordCheck records that a check of a member is starting.
 func (h *memberHealth) recordCheck(id metadata.MemberID, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.mu.of == nil { // the term ended before it was set up
-		return
-	}
-	if _, known := h.mu.of[id]; !known {
-		h.mu.of[id] = healthResult{at: now, progressed: now}
+	if _, known := h.of[id]; !known && h.of != nil { // nil if the term ended before it was set up
+		h.of[id] = healthResult{at: now, progressed: now}
 	}
 }
 
@@ -51,7 +47,7 @@ func (h *memberHealth) recordCheck(id metadata.MemberID, now time.Time) {
 func (h *memberHealth) recordAnswer(id metadata.MemberID, now time.Time, reported metadata.Condition, committed metadata.LogIndex) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	f, asked := h.mu.of[id]
+	f, asked := h.of[id]
 	if !asked { // the request is from an earlier term
 		return
 	}
@@ -59,14 +55,14 @@ func (h *memberHealth) recordAnswer(id metadata.MemberID, now time.Time, reporte
 		f.progressed = now
 	}
 	f.at, f.answered, f.reported = now, true, reported
-	h.mu.of[id] = f
+	h.of[id] = f
 }
 
 // condition returns the current health of a member that should have applied the log up to committed.
 func (h *memberHealth) condition(id metadata.MemberID, now time.Time, committed metadata.LogIndex) metadata.Condition {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	f, known := h.mu.of[id]
+	f, known := h.of[id]
 	if !known {
 		return metadata.Condition{Away: true}
 	}
@@ -102,9 +98,7 @@ func (ld *Leader) runHealthChecks(ctx context.Context) {
 			c.Close()
 		}
 	}()
-	tick := time.NewTicker(healthCheckEvery)
-	defer tick.Stop()
-	for {
+	checkAll := func() {
 		var asked sync.WaitGroup
 		for _, m := range ld.raft.Members() {
 			if m.ID == ld.raft.ID() {
@@ -124,12 +118,9 @@ func (ld *Leader) runHealthChecks(ctx context.Context) {
 		}
 		asked.Wait()
 		ld.mem.clocks.retain(ld.raft.Members())
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
 	}
+	checkAll()
+	clock.Every(ctx, healthCheckEvery, checkAll)
 }
 
 func (ld *Leader) checkMember(ctx context.Context, m metadata.Member, c *metadata.Client) {

@@ -111,7 +111,7 @@ func (ld *Leader) missingCopies(nodes []metadata.Node) map[block.SegmentID]bool 
 // is empty for a permanently deleted volume, whose copies are not needed.
 func (ld *Leader) accountedFor(s *state.State, v block.VolumeID) map[block.NodeID]bool {
 	all := make(map[block.NodeID]bool)
-	if view, err := s.Volume(v.String()); err != nil || view.Deleting && view.Trash == 0 {
+	if view, err := s.Volume(v.String()); err != nil || view.Gone() {
 		return all
 	}
 	s.Of(v).EachOn(func(on block.NodeID, placed int) {

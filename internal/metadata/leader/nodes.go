@@ -27,6 +27,12 @@ func (ld *Leader) Nodes(trusting bool) []metadata.Node {
 	return nodes
 }
 
+// node returns a node's committed state. Error kind: NotFound.
+func (ld *Leader) node(id block.NodeID) (n metadata.Node, err error) {
+	ld.fsm.View(func(st *state.State) { n, err = st.Node(id) })
+	return n, err
+}
+
 // RegisterNode admits a segment daemon that has just started, or replies that its directory is
 // stale.
 func (ld *Leader) RegisterNode(ctx context.Context, r metadata.NodeRegistration) (*pb.RegisterNodeReply, error) {
@@ -48,18 +54,16 @@ func (ld *Leader) RegisterNode(ctx context.Context, r metadata.NodeRegistration)
 	}
 	first := metadata.Heartbeat{Length: r.Length, Level: r.Level}
 	if r.Level >= state.LengthLevel {
-		ld.fsm.View(func(st *state.State) {
-			n, _ := st.Node(r.Node) // cannot fail: it has just registered
-			first.Comparing = n.Segments
-		})
+		n, _ := ld.node(r.Node) // cannot fail: it has just registered
+		first.Comparing = n.Segments
 	}
 	ld.mem.recordHeartbeat(r.Node, r.Boot, first)
 	return &pb.RegisterNodeReply{Cluster: metadata.IDToPB(ld.raft.Cluster())}, nil
 }
 
-// precedingSession returns the session (one run of the daemon) that a registration claims to
-// follow: the node's last committed session, if the daemon's directory lists it. If another session
-// is admitted first, this registration is rejected.
+// precedingSession returns the id of the daemon run that a registration claims to follow: the node's
+// last committed run, if the daemon's directory lists it. If another run is admitted first, this
+// registration is rejected.
 func (ld *Leader) precedingSession(r metadata.NodeRegistration) (session []byte) {
 	ld.fsm.View(func(st *state.State) {
 		if past, known, err := st.Past(r); err == nil && known && slices.Contains(r.Former, past.Session) {
@@ -150,9 +154,7 @@ func (ld *Leader) Heartbeat(ctx context.Context, h metadata.Heartbeat) (*pb.Hear
 
 // senderOf finds the node that a heartbeat claims to be from.
 func (ld *Leader) senderOf(h metadata.Heartbeat) (metadata.Node, error) {
-	var n metadata.Node
-	var err error
-	ld.fsm.View(func(st *state.State) { n, err = st.Node(h.Node) })
+	n, err := ld.node(h.Node)
 	switch {
 	case err != nil:
 		return n, err
@@ -209,17 +211,14 @@ func (ld *Leader) SetNodeState(ctx context.Context, req *pb.SetNodeStateRequest)
 	case metadata.NodeRemoved:
 		ld.mem.forgetNode(block.NodeID(req.GetNode()))
 	case metadata.NodeActive: // it may have been declared lost by mistake
-		err = ld.cancelLost(ctx, block.NodeID(req.GetNode()))
-	case metadata.NodeDraining:
+		return ld.cancelLost(ctx, block.NodeID(req.GetNode()))
 	}
-	return err
+	return nil
 }
 
 // cancelLost stops rebuilding the copies of a node that was declared lost.
 func (ld *Leader) cancelLost(ctx context.Context, id block.NodeID) error {
-	var n metadata.Node
-	var err error
-	ld.fsm.View(func(st *state.State) { n, err = st.Node(id) })
+	n, err := ld.node(id)
 	ld.repair.restartLostTimer(id)
 	if err != nil || !n.GivenUp {
 		return err

@@ -8,6 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/metadata/consensus"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -68,7 +69,7 @@ func (ld *Leader) OpenVolume(ctx context.Context, t consensus.Term, req *pb.Open
 		if err == nil {
 			l.epoch = r.Volume.Epoch // skips the epochs that the backup has used
 			if l.epoch != v.Epoch+1 {
-				r.FormerFor = 0 // gateways assume that epoch-1 came before, so make them wait a whole lease (R14)
+				r.FormerFor = 0 // gateways assume that the previous epoch is epoch-1, so make them wait out a whole read lease (R14)
 			}
 			l.setGatewayVersion(r.Volume, req.GetLevel())
 			ld.mem.grant(t, v.ID, l)
@@ -161,7 +162,7 @@ func (ld *Leader) RenewLease(t consensus.Term, req *pb.RenewLeaseRequest) (*pb.R
 		Moment: ld.mem.restorePointToken(v.ID), Iops: uint64(v.Limits.IOPS), Bandwidth: uint64(v.Limits.Bandwidth),
 	}
 	reply.Unsaved = reply.Unsaved || req.GetLevel() < record.Level && !ld.ownsStore()
-	reply.Ask = names(ld.repair.askGateway(r.Gateway, r.Reached))
+	reply.Ask = sliceutil.Map(ld.repair.askGateway(r.Gateway, r.Reached), func(id block.NodeID) string { return string(id) })
 	reply.Crowded, reply.Misplaced = ld.shouldPauseOriginCopy(v), ld.misplaced(&v, r.Lacking)
 	if r.Access != nil && *r.Access != v.Access.Last() {
 		reply.Access, reply.Roll = metadata.AccessToPB(v.Access), ld.attachmentList(v, attached)
@@ -169,9 +170,7 @@ func (ld *Leader) RenewLease(t consensus.Term, req *pb.RenewLeaseRequest) (*pb.R
 	if v.Keys != nil {
 		reply.Keys = uint32(v.Keys.Revision)
 	}
-	for _, m := range changing {
-		reply.Changing = append(reply.Changing, metadata.MembershipToPB(m))
-	}
+	reply.Changing = sliceutil.Map(changing, metadata.MembershipToPB)
 	return reply, nil
 }
 
@@ -195,8 +194,7 @@ func (ld *Leader) attached(ctx context.Context, v metadata.Volume, level uint32)
 	}
 	none := []metadata.Attachment{{}}
 	err := ld.NoteAttached(ctx, &pb.NoteAttachedRequest{
-		Volume: metadata.IDToPB(v.ID),
-		Epoch:  uint32(v.Epoch), Number: 1, Attached: metadata.AttachedToPB(none),
+		Volume: metadata.IDToPB(v.ID), Epoch: uint32(v.Epoch), Number: 1, Attached: metadata.AttachedToPB(none),
 	})
 	return none, err
 }

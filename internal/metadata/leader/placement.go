@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/metadata/consensus"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/placement"
@@ -17,16 +18,14 @@ import (
 // pendingPlacements counts each node's segments that are proposed but not yet applied, so that concurrent
 // placement decisions see each other.
 type pendingPlacements struct {
-	mu struct {
-		sync.Mutex
-		segments map[block.NodeID]int // for the current term
-	}
+	mu       sync.Mutex
+	segments map[block.NodeID]int // for the current term
 }
 
 func (p *pendingPlacements) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.segments = make(map[block.NodeID]int)
+	p.segments = make(map[block.NodeID]int)
 }
 
 // choose calls fn with the nodes that read returns, after adding the pending segments to their
@@ -39,12 +38,12 @@ func (p *pendingPlacements) choose(read func() []metadata.Node,
 	defer p.mu.Unlock()
 	nodes := read()
 	for i := range nodes {
-		nodes[i].Segments += p.mu.segments[nodes[i].ID]
+		nodes[i].Segments += p.segments[nodes[i].ID]
 	}
 	if chosen, err = fn(nodes); err != nil {
 		return nil, nil, err
 	}
-	in := p.mu.segments
+	in := p.segments
 	for _, id := range chosen {
 		in[id]++
 	}
@@ -99,12 +98,14 @@ func (ld *Leader) PlaceGroup(ctx context.Context, id block.VolumeID, epoch block
 		return pg, err
 	}
 	defer done()
-	command := &pb.PlacePG{Volume: metadata.IDToPB(id), Epoch: uint32(epoch), Pg: uint32(index)}
-	for _, node := range chosen {
-		command.Segments = append(command.Segments, &pb.PlacedSegment{Id: metadata.IDToPB(metadata.NewSegmentID()), Node: string(node)})
-	}
+	command := &pb.PlacePG{Volume: metadata.IDToPB(id), Epoch: uint32(epoch), Pg: uint32(index), Segments: sliceutil.Map(chosen, newSegment)}
 	r, err := ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_PlacePg{PlacePg: command}})
 	return r.PG, err
+}
+
+// newSegment returns a segment with a new id on the given node.
+func newSegment(node block.NodeID) *pb.PlacedSegment {
+	return &pb.PlacedSegment{Id: metadata.IDToPB(metadata.NewSegmentID()), Node: string(node)}
 }
 
 // misplacedMax bounds the number of groups that one lease renewal may send back for a new choice of
@@ -137,10 +138,7 @@ func (ld *Leader) misplaced(v *metadata.Volume, lacking *metadata.Lacking) (all 
 		return nil
 	}
 	for i := range closed {
-		var on []block.NodeID
-		for _, seg := range closed[i].Segments {
-			on = append(on, seg.Node)
-		}
+		on := sliceutil.Map(closed[i].Segments, func(seg metadata.Segment) block.NodeID { return seg.Node })
 		if placement.Doubtful(nodes, on) > most {
 			all = append(all, metadata.MembershipToPB(metadata.PGMembership{PG: closed[i].Index, Membership: closed[i].Membership}))
 		}
@@ -165,9 +163,7 @@ func (ld *Leader) PlaceAgain(ctx context.Context, id block.VolumeID, req *pb.Ens
 		defer placed()
 	}
 	command := &pb.PlaceAgain{Group: &pb.GroupChange{Volume: req.GetVolume(), Epoch: req.GetEpoch(), Pg: req.GetPg(), Membership: req.GetAbandons()}}
-	for _, node := range chosen {
-		command.Segments = append(command.Segments, &pb.PlacedSegment{Id: metadata.IDToPB(metadata.NewSegmentID()), Node: string(node)})
-	}
+	command.Segments = sliceutil.Map(chosen, newSegment)
 	r, err := ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_PlaceAgain{PlaceAgain: command}})
 	return r.PG, err
 }
@@ -179,7 +175,7 @@ func (ld *Leader) BeginReplace(ctx context.Context, req *pb.ReplaceSegmentReques
 	if err != nil {
 		return consensus.Applied{}, err
 	}
-	if hasSegment(pg, joining) {
+	if segmentIndex(pg, joining) >= 0 {
 		return consensus.Applied{Result: state.Result{PG: pg}}, nil // a retry of the same request
 	}
 	if pg.Joint() {
@@ -193,7 +189,7 @@ func (ld *Leader) BeginReplace(ctx context.Context, req *pb.ReplaceSegmentReques
 	if err != nil {
 		return consensus.Applied{}, block.Wrap(block.NotFound, err, "volume %s", v.Name)
 	}
-	if pg.Reduced() && !isDropped(pg, leaving) {
+	if pg.Reduced() && !pg.Out(segmentIndex(pg, leaving)) {
 		return consensus.Applied{}, block.Errorf(block.Held,
 			"volume %s, group %v has dropped a zone: take it back with 'sextant pg restore' before you replace "+
 				"one of the other copies", v.Name, pg.Index)
@@ -211,8 +207,7 @@ func (ld *Leader) BeginReplace(ctx context.Context, req *pb.ReplaceSegmentReques
 	}
 	defer done()
 	return ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_BeginReplace{BeginReplace: &pb.BeginReplace{
-		Group:   QuoteGroup(v, pg),
-		Leaving: metadata.IDToPB(leaving), Joining: &pb.PlacedSegment{Id: metadata.IDToPB(joining), Node: string(chosen[0])},
+		Group: QuoteGroup(v, pg), Leaving: metadata.IDToPB(leaving), Joining: &pb.PlacedSegment{Id: metadata.IDToPB(joining), Node: string(chosen[0])},
 	}}})
 }
 
@@ -236,18 +231,9 @@ func QuoteGroup(v metadata.Volume, pg metadata.PGConfig) *pb.GroupChange {
 	return &pb.GroupChange{Volume: metadata.IDToPB(v.ID), Epoch: uint32(v.Epoch), Pg: uint32(pg.Index), Membership: uint32(pg.Membership)}
 }
 
-func hasSegment(pg metadata.PGConfig, id block.SegmentID) bool {
-	for _, s := range pg.Segments {
-		if s.ID == id {
-			return true
-		}
-	}
-	return false
-}
-
-// isDropped reports whether a reduced group has dropped the segment (R29).
-func isDropped(pg metadata.PGConfig, id block.SegmentID) bool {
-	return pg.Out(slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.ID == id }))
+// segmentIndex returns the index of a segment in its group, or -1.
+func segmentIndex(pg metadata.PGConfig, id block.SegmentID) int {
+	return slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.ID == id })
 }
 
 // findSegment finds a group's segment by its printed id or by its node. A group has at most one

@@ -106,20 +106,22 @@ func (rl *repairLoop) commit(ctx context.Context, p repair.Plan) {
 	for _, id := range p.TakeBack {
 		rl.propose(ctx, &pb.Command{Body: &pb.Command_GiveUpNodes{GiveUpNodes: &pb.GiveUpNodes{Nodes: []string{string(id)}, Back: true}}})
 	}
-	for i := range p.Cancel {
-		c := &p.Cancel[i]
+	for _, c := range p.Cancel {
 		rl.propose(ctx, &pb.Command{Body: &pb.Command_CancelChange{CancelChange: &pb.CancelChange{Group: QuoteGroup(c.Volume, c.PG), Own: true}}})
 	}
-	rl.changeZones(ctx, &p)
-	for i := range p.Begin {
-		b := &p.Begin[i]
+	for _, c := range p.Reduce {
+		begin := &pb.BeginReduce{Group: QuoteGroup(c.Volume, c.PG), Zone: string(c.Zone), Own: true}
+		rl.propose(ctx, &pb.Command{Body: &pb.Command_BeginReduce{BeginReduce: begin}})
+	}
+	for _, c := range p.Restore {
+		rl.propose(ctx, &pb.Command{Body: &pb.Command_BeginRestore{BeginRestore: &pb.BeginRestore{Group: QuoteGroup(c.Volume, c.PG), Own: true}}})
+	}
+	for _, b := range p.Begin {
 		rl.propose(ctx, &pb.Command{Body: &pb.Command_BeginReplace{BeginReplace: &pb.BeginReplace{
-			Group: QuoteGroup(b.Volume, b.PG), Leaving: metadata.IDToPB(b.Leaving), Own: true, Moves: b.Moves,
-			Joining: &pb.PlacedSegment{Id: metadata.IDToPB(metadata.NewSegmentID()), Node: string(b.To)},
+			Group: QuoteGroup(b.Volume, b.PG), Leaving: metadata.IDToPB(b.Leaving), Joining: newSegment(b.To), Own: true, Moves: b.Moves,
 		}}})
 	}
-	for i := range p.Rebuild {
-		b := &p.Rebuild[i]
+	for _, b := range p.Rebuild {
 		rl.propose(ctx, &pb.Command{
 			Event: NewEvent(metadata.EventCopyRebuilt, "volume "+b.Volume.Name,
 				"its stale copy of group %v on a full disk is being rebuilt in place", b.PG.Index),
@@ -127,15 +129,11 @@ func (rl *repairLoop) commit(ctx context.Context, p repair.Plan) {
 		})
 	}
 	if p.Balanced {
-		rl.endRebalance(ctx, p.Balance.Within)
+		rl.propose(ctx, &pb.Command{
+			Event: NewEvent(metadata.EventRebalanced, metadata.SubjectCluster, "its rebalancing has finished: the disks of each zone are as even as possible"),
+			Body:  &pb.Command_Rebalance{Rebalance: &pb.Rebalance{Former: uint32(p.Balance.Within)}},
+		})
 	}
-}
-
-func names(nodes []block.NodeID) (all []string) {
-	for _, n := range nodes {
-		all = append(all, string(n))
-	}
-	return all
 }
 
 func (rl *repairLoop) propose(ctx context.Context, c *pb.Command) {
@@ -262,21 +260,6 @@ func (ld *Leader) RepairRound(ctx context.Context) {
 	}
 }
 
-// changeZones commits the plan's orders for groups to drop a zone or to take it back (H28).
-func (rl *repairLoop) changeZones(ctx context.Context, p *repair.Plan) {
-	for i := range p.Reduce {
-		c := &p.Reduce[i]
-		rl.propose(ctx, &pb.Command{Body: &pb.Command_BeginReduce{BeginReduce: &pb.BeginReduce{
-			Group: QuoteGroup(c.Volume, c.PG),
-			Zone:  string(c.Zone), Own: true,
-		}}})
-	}
-	for i := range p.Restore {
-		c := &p.Restore[i]
-		rl.propose(ctx, &pb.Command{Body: &pb.Command_BeginRestore{BeginRestore: &pb.BeginRestore{Group: QuoteGroup(c.Volume, c.PG), Own: true}}})
-	}
-}
-
 // Rebalance plans how to even out disk usage and, unless only the plan is wanted, commits the goal.
 func (ld *Leader) Rebalance(ctx context.Context, req *pb.RebalanceRequest) (*pb.RebalanceReply, error) {
 	if ld.mem.justElected() {
@@ -321,12 +304,4 @@ func (rl *repairLoop) planBalance(within int) (p metadata.BalancePlan) {
 	watch.See(rl.now(), nodes)
 	rl.ld.fsm.View(func(s *state.State) { p = watch.PlanBalance(rl.now(), s, nodes, volumes, within) })
 	return p
-}
-
-// endRebalance clears the rebalancing goal, because the disks are as even as they can be.
-func (rl *repairLoop) endRebalance(ctx context.Context, within int) {
-	rl.propose(ctx, &pb.Command{
-		Event: NewEvent(metadata.EventRebalanced, metadata.SubjectCluster, "its rebalancing has finished: the disks of each zone are as even as possible"),
-		Body:  &pb.Command_Rebalance{Rebalance: &pb.Rebalance{Former: uint32(within)}},
-	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/repair"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/placement"
 )
@@ -134,8 +135,8 @@ func (wp *workerPool) opened(id block.VolumeID) {
 	}
 }
 
-// ended returns the assignment that follows s once its worker has done all that it could: no
-// worker, and the next backoff.
+// ended returns the assignment for a volume whose repair worker has exited with work left. It has no
+// worker, and a longer backoff than s.
 func (s assignment) ended(now time.Duration) assignment {
 	backoff := min(workerBackoff<<min(s.unfinished, 10), maxWorkerBackoff)
 	return assignment{died: s.died, unfinished: s.unfinished + 1, notBefore: now + backoff}
@@ -158,11 +159,7 @@ func (wp *workerPool) crashedWorkers(id block.VolumeID) []block.NodeID {
 	if len(s.died) < maxWorkerCrashes || !slices.Contains(wp.idle, id) {
 		return nil
 	}
-	nodes := make([]block.NodeID, len(s.died))
-	for i := range s.died {
-		nodes[i] = s.died[i].Node
-	}
-	return nodes
+	return sliceutil.Map(s.died, func(d metadata.NodeStart) block.NodeID { return d.Node })
 }
 
 // next returns the volume that a free daemon should repair, or zero if there is none.

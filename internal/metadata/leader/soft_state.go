@@ -54,7 +54,7 @@ type nodeReport struct {
 	at   time.Time
 	boot block.Boot
 	last metadata.Heartbeat // only partly set after a registration
-	// length is the greatest log length that this boot has reported.
+	// length is the greatest log length that the daemon has reported since it started.
 	length   block.LogLength
 	shutDown bool // it has reported a clean shutdown
 	// rolledBack is set if a gateway has found that the node's disk was rolled back (D6).
@@ -103,8 +103,8 @@ func (m *memory) reset(t consensus.Term) {
 	m.notices.reset()
 }
 
-// recordHeartbeat records a heartbeat, and returns what is known about this boot of the node. The node must
-// exist in the state, which bounds the table.
+// recordHeartbeat records a heartbeat, and returns what is known about the daemon since it started.
+// The node must exist in the committed state, which bounds the table.
 func (m *memory) recordHeartbeat(id block.NodeID, boot block.Boot, usage metadata.Heartbeat) nodeReport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -117,10 +117,10 @@ func (m *memory) recordHeartbeat(id block.NodeID, boot block.Boot, usage metadat
 	return h
 }
 
-// recordRollbacks records the daemon boots whose disks a gateway has found rolled back. Those
-// daemons are ordered to exit, and to mark their copies stale at their next start (D6). A report
-// about another boot is outdated, and is ignored. A report about a daemon that this leader has not
-// heard from yet is ignored too, because the gateway will repeat it.
+// recordRollbacks records the daemons whose disks a gateway has found rolled back. Those daemons are
+// ordered to exit, and to mark their copies stale at their next start (D6). A report about an earlier
+// start of a daemon is ignored. So is a report about a daemon that this leader has not heard from
+// yet, because the gateway will repeat it.
 func (m *memory) recordRollbacks(all []metadata.NodeStart) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -35,8 +35,8 @@ func newUsageTotals() usageTotals {
 	return usageTotals{make(map[block.VolumeID]share), make(map[block.VolumeID]share), make(map[block.NodeID]*nodeUsage)}
 }
 
-// record applies the usage in a heartbeat, and reports whether the usage of this boot of the node is
-// fully known.
+// record applies the usage in a heartbeat. It reports whether the node has sent a full report of its
+// usage since its daemon started.
 func (t *usageTotals) record(id block.NodeID, boot block.Boot, reported *metadata.Heartbeat) bool {
 	u := t.nodes[id]
 	if u != nil && (u.boot != boot || reported.AllUses) {

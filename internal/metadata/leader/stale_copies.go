@@ -73,7 +73,7 @@ func isStale(r *metadata.SegmentReport) bool {
 	return r.State == metadata.ReportDoubted || r.State == metadata.ReportDamaged
 }
 
-// stuck reports whether a group has fewer than a read quorum of copies outside stale. Such a group
+// stuck reports whether fewer than a read quorum of a group's copies are not stale. Such a group
 // cannot be opened even if all those copies are up.
 func stuck(pg metadata.PGConfig, q metadata.Quorum, stale map[block.SegmentID]bool) bool {
 	for _, set := range pg.Sets {
@@ -160,9 +160,9 @@ func (ld *Leader) TrustGroup(ctx context.Context, id block.VolumeID, req *pb.Tru
 	scl := block.LSN(req.GetScl())
 	dropsCopies := len(req.GetLost()) > 0 || len(req.GetVoters()) > 0
 	settles := dropsCopies || scl < pg.Reached || pg.GivenUp > 0
-	// A request with a membership epoch comes from PlanTrust, which names the lost copies if a
-	// voter is missing. If it names none, the next gateway can still fence all voters, and must do
-	// so (R30).
+	// A request with a membership epoch comes from metadata.PlanTrust, which names the lost copies if
+	// the quorum set lacks any. If it names none, the next gateway can still fence every copy in the
+	// set, and must do so (R30).
 	keepFence := req.GetMembership() > 0 && !dropsCopies
 	switch {
 	case !placed:

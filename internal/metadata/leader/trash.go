@@ -116,8 +116,8 @@ func (ld *Leader) purge(ctx context.Context, v metadata.Volume, why string) erro
 func (ld *Leader) DeletedVolume(nameOrID string) (metadata.Volume, error) {
 	var trash []metadata.Volume
 	ld.fsm.View(func(st *state.State) { trash, _ = st.Trash() })
-	for i := len(trash) - 1; i >= 0; i-- {
-		if v := trash[i]; v.Name == nameOrID || v.ID.String() == nameOrID {
+	for _, v := range slices.Backward(trash) {
+		if v.Name == nameOrID || v.ID.String() == nameOrID {
 			return v, nil
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/backuppb"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/metadata/leader"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -76,10 +77,7 @@ func (s *Server) NoteBackup(ctx context.Context, req *pb.NoteBackupRequest) (*pb
 
 // CreateSnapshot names a restore point of a volume's backup, so that it is kept.
 func (s *Server) CreateSnapshot(ctx context.Context, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("a snapshot", state.SnapshotLevel); err != nil {
+	if err := s.verifyLevel(ctx, "a snapshot", state.SnapshotLevel); err != nil {
 		return nil, err
 	}
 	v, err := s.volumeOf(req.GetVolume())
@@ -92,10 +90,7 @@ func (s *Server) CreateSnapshot(ctx context.Context, req *pb.CreateSnapshotReque
 			"has a new snapshot %s, of its state at %s", n.Name, n.Time.Format(time.RFC3339)),
 		Body: &pb.Command_NoteSnapshot{NoteSnapshot: &pb.NoteSnapshot{Volume: req.GetVolume(), Snapshot: req.GetSnapshot()}},
 	})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.CreateSnapshotReply{}, nil
+	return &pb.CreateSnapshotReply{}, err
 }
 
 // DeleteSnapshot deletes a snapshot, so that its restore point can expire.
@@ -112,10 +107,7 @@ func (s *Server) DeleteSnapshot(ctx context.Context, req *pb.DeleteSnapshotReque
 		c.Event = leader.NewEvent(metadata.EventSnapshotDeleted, "volume "+v.Name, "no longer has snapshot %s", req.GetName())
 	}
 	_, err = s.raft.Propose(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.DeleteSnapshotReply{}, nil
+	return &pb.DeleteSnapshotReply{}, err
 }
 
 // ForgetMoments returns the restore points that a gateway must keep. It also commits a cutoff, so
@@ -141,10 +133,7 @@ func (s *Server) ForgetMoments(ctx context.Context, req *pb.ForgetMomentsRequest
 			}
 			var named []metadata.Snapshot
 			named, forgotten, err = st.Named(id)
-			reply.Snapshots = nil
-			for _, n := range named {
-				reply.Snapshots = append(reply.Snapshots, metadata.SnapshotToPB(n))
-			}
+			reply.Snapshots = sliceutil.Map(named, metadata.SnapshotToPB)
 		})
 		return forgotten, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/metadata/consensus"
 	"github.com/sextantdisk/sextant/internal/metadata/leader"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/setting"
@@ -62,9 +63,7 @@ func (s *Server) ListEvents(ctx context.Context, req *pb.ListEventsRequest) (*pb
 	}
 	reply := &pb.ListEventsReply{}
 	s.fsm.View(func(st *state.State) {
-		for _, e := range metadata.EventsSince(st.Events(), time.Unix(0, req.GetAfterNs())) {
-			reply.Events = append(reply.Events, metadata.EventToPB(e))
-		}
+		reply.Events = sliceutil.Map(metadata.EventsSince(st.Events(), time.Unix(0, req.GetAfterNs())), metadata.EventToPB)
 	})
 	return reply, nil
 }
@@ -84,10 +83,7 @@ func (s *Server) settings() (all *pb.SettingsReply) {
 
 // SetSettings changes settings, and records an event for each change.
 func (s *Server) SetSettings(ctx context.Context, req *pb.SetSettingsRequest) (*pb.SettingsReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("changing a setting", state.SettingsLevel); err != nil {
+	if err := s.verifyLevel(ctx, "changing a setting", state.SettingsLevel); err != nil {
 		return nil, err
 	}
 	c, before := &pb.SetSettings{}, s.fsm.Settings()

@@ -47,25 +47,17 @@ func (s *Server) EndOrigin(ctx context.Context, req *pb.EndOriginRequest) (*pb.E
 		return nil, err
 	}
 	_, err = s.raft.Propose(ctx, &pb.Command{Body: &pb.Command_EndOrigin{EndOrigin: &pb.EndOrigin{
-		Volume: req.GetVolume(),
-		Epoch:  req.GetEpoch(), Over: req.GetOver(),
+		Volume: req.GetVolume(), Epoch: req.GetEpoch(), Over: req.GetOver(),
 	}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.EndOriginReply{}, nil
+	return &pb.EndOriginReply{}, err
 }
 
 // OpenDone records that a gateway has recovered a volume, and which groups it could not open.
 func (s *Server) OpenDone(ctx context.Context, req *pb.OpenDoneRequest) (*pb.OpenDoneReply, error) {
 	_, err := s.raft.Propose(ctx, &pb.Command{Body: &pb.Command_OpenDone{OpenDone: &pb.OpenDone{
-		Id:    req.GetVolume(),
-		Epoch: req.GetEpoch(), Unopened: req.GetUnopened(),
+		Id: req.GetVolume(), Epoch: req.GetEpoch(), Unopened: req.GetUnopened(),
 	}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.OpenDoneReply{}, nil
+	return &pb.OpenDoneReply{}, err
 }
 
 // CloseVolume records that a gateway has closed a volume, and ends its lease.

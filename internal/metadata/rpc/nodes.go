@@ -37,8 +37,8 @@ func (s *Server) RegisterNode(ctx context.Context, req *pb.RegisterNodeRequest) 
 }
 
 // Heartbeat records a node's heartbeat and replies with its orders. It writes to Raft only if the
-// node reports dropped segments. It need not verify leadership: a segment that a deposed leader
-// orders dropped is also obsolete in every later state.
+// node reports that it has deleted segments. It need not verify leadership: if a deposed leader
+// orders a segment deleted, that segment is obsolete in every later state too.
 func (s *Server) Heartbeat(ctx context.Context, req *pb.HeartbeatRequest) (*pb.HeartbeatReply, error) {
 	h, err := metadata.HeartbeatFromPB(req)
 	if err != nil {
@@ -92,10 +92,7 @@ func (s *Server) SetNodeState(ctx context.Context, req *pb.SetNodeStateRequest) 
 
 // MaintainNode records that a node will be down for maintenance, if that is safe.
 func (s *Server) MaintainNode(ctx context.Context, req *pb.MaintainNodeRequest) (*pb.MaintainNodeReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("maintenance", state.TimeLevel); err != nil {
+	if err := s.verifyLevel(ctx, "maintenance", state.TimeLevel); err != nil {
 		return nil, err
 	}
 	return &pb.MaintainNodeReply{}, s.leader.MaintainNode(ctx, req)
@@ -104,10 +101,7 @@ func (s *Server) MaintainNode(ctx context.Context, req *pb.MaintainNodeRequest) 
 // ReplaceNodes declares nodes permanently lost, so that their copies are rebuilt. Unlike automatic
 // repair, it does not wait, and does not limit the number of nodes.
 func (s *Server) ReplaceNodes(ctx context.Context, req *pb.ReplaceNodesRequest) (*pb.ReplaceNodesReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("replacing a node", state.RepairLevel); err != nil {
+	if err := s.verifyLevel(ctx, "replacing a node", state.RepairLevel); err != nil {
 		return nil, err
 	}
 	if s.leader.JustElected() {
@@ -198,10 +192,7 @@ func (s *Server) replaceZone(ctx context.Context, req *pb.ReplaceNodesRequest, n
 
 // PauseChanges stops the planner from beginning repairs, moves or both for a while.
 func (s *Server) PauseChanges(ctx context.Context, req *pb.PauseChangesRequest) (*pb.PauseChangesReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("pausing repair or moves", state.RepairLevel); err != nil {
+	if err := s.verifyLevel(ctx, "pausing repair or moves", state.RepairLevel); err != nil {
 		return nil, err
 	}
 	if !req.GetRepair() && !req.GetMoves() {
@@ -223,10 +214,7 @@ func (s *Server) PauseChanges(ctx context.Context, req *pb.PauseChangesRequest) 
 // Rebalance sets the goal of evening out disk usage within each zone (H14), or only reports what
 // that would take.
 func (s *Server) Rebalance(ctx context.Context, req *pb.RebalanceRequest) (*pb.RebalanceReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("rebalancing", state.BalanceLevel); err != nil {
+	if err := s.verifyLevel(ctx, "rebalancing", state.BalanceLevel); err != nil {
 		return nil, err
 	}
 	return s.leader.Rebalance(ctx, req)

@@ -83,12 +83,8 @@ func (s *Server) ReplaceSegment(ctx context.Context, req *pb.ReplaceSegmentReque
 		return nil, err
 	}
 	for range leader.MaxAttempts {
-		r, err := s.leader.BeginReplace(ctx, req, joining)
-		if err == nil {
-			return groupReply(r, nil)
-		}
-		if !errors.Is(err, block.Stale) {
-			return nil, err
+		if r, err := s.leader.BeginReplace(ctx, req, joining); !errors.Is(err, block.Stale) {
+			return groupReply(r, err)
 		}
 	}
 	return nil, s.raft.Redirect("cannot choose a node, because the group or the nodes keep changing")
@@ -187,10 +183,10 @@ func (s *Server) beginChange(ctx context.Context, volume string, index block.PGI
 	return nil, s.raft.Redirect("cannot begin a membership change, because the group keeps changing")
 }
 
-// TrustGroup records that an operator has declared a group's stale copies complete. The daemons are
-// told in the replies to their next heartbeats. The declaration is lost if the leader changes or
-// the daemon restarts before then. If the next gateway to open the group was required to find a
-// later LSN, the declared LSN is now enough (D14).
+// TrustGroup records that an operator has declared a group's stale copies complete. The daemons learn
+// that in the replies to their next heartbeats. The declaration is lost if the leader changes or
+// the daemon restarts before then. If the next gateway had to recover the group up to an LSN above
+// the declared one, that requirement is lowered (D14).
 func (s *Server) TrustGroup(ctx context.Context, req *pb.TrustGroupRequest) (*pb.TrustGroupReply, error) {
 	if _, err := s.raft.Verify(ctx); err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/tunnel"
 	"github.com/sextantdisk/sextant/metadata"
@@ -53,18 +54,11 @@ func (s *Server) Relay(stream grpc.BidiStreamingServer[pb.RelayFrame, pb.RelayFr
 		// Close the connection when the leader changes, so that calls do not stay stuck on a hung
 		// leader.
 		defer conn.Close()
-		tick := time.NewTicker(relayCheckEvery)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-				if s.raft.OtherLeader() != leader {
-					return
-				}
+		clock.Every(ctx, relayCheckEvery, func() {
+			if s.raft.OtherLeader() != leader {
+				cancel()
 			}
-		}
+		})
 	}()
 	tunnel.Carry(conn, func(data []byte) error { return stream.Send(&pb.RelayFrame{Data: data}) }, func() ([]byte, error) {
 		frame, err := stream.Recv()

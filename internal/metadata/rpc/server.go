@@ -76,6 +76,15 @@ func NewServer(raft Consensus, ld *leader.Leader) *Server {
 	return &Server{raft: raft, fsm: raft.FSM(), leader: ld}
 }
 
+// verifyLevel confirms that this member is the leader, and that the cluster version supports a
+// feature. what names the feature in the error.
+func (s *Server) verifyLevel(ctx context.Context, what string, level uint32) error {
+	if _, err := s.raft.Verify(ctx); err != nil {
+		return err
+	}
+	return s.fsm.RequireLevel(what, level)
+}
+
 // Endpoint serves a Server over gRPC. It implements consensus.API.
 type Endpoint struct {
 	grpc   *grpc.Server

@@ -16,10 +16,7 @@ import (
 
 // SetVolume changes the settings of a volume that do not affect its data.
 func (s *Server) SetVolume(ctx context.Context, req *pb.SetVolumeRequest) (*pb.VolumeReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("'volume set'", state.SetVolumeLevel); err != nil {
+	if err := s.verifyLevel(ctx, "'volume set'", state.SetVolumeLevel); err != nil {
 		return nil, err
 	}
 	v, err := s.leader.LiveVolume(req.GetVolume())
@@ -64,10 +61,7 @@ func describeVolumeChanges(req *pb.SetVolumeRequest) string {
 
 // ChangeAccess adds clients to a volume's access list and removes clients from it (C9).
 func (s *Server) ChangeAccess(ctx context.Context, req *pb.ChangeAccessRequest) (*pb.VolumeReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("an access list", state.AccessLevel); err != nil {
+	if err := s.verifyLevel(ctx, "an access list", state.AccessLevel); err != nil {
 		return nil, err
 	}
 	return s.volumeReply(s.leader.ChangeAccess(ctx, req))
@@ -77,10 +71,7 @@ func (s *Server) ChangeAccess(ctx context.Context, req *pb.ChangeAccessRequest) 
 // stores the wrapped keys in a segment descriptor, because its data would be unreadable without
 // them.
 func (s *Server) SetVolumeKeys(ctx context.Context, req *pb.SetVolumeKeysRequest) (*pb.VolumeReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("an encrypted volume", state.KeysLevel); err != nil {
+	if err := s.verifyLevel(ctx, "an encrypted volume", state.KeysLevel); err != nil {
 		return nil, err
 	}
 	v, err := s.leader.LiveVolume(req.GetVolume())
@@ -136,10 +127,7 @@ func (s *Server) ListQuotas(ctx context.Context, _ *pb.ListQuotasRequest) (*pb.L
 
 // SetQuota changes an owner's quota.
 func (s *Server) SetQuota(ctx context.Context, req *pb.SetQuotaRequest) (*pb.ListQuotasReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("a quota", state.QuotaLevel); err != nil {
+	if err := s.verifyLevel(ctx, "a quota", state.QuotaLevel); err != nil {
 		return nil, err
 	}
 	var what []string

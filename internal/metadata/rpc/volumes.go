@@ -8,6 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/metadata/consensus"
 	"github.com/sextantdisk/sextant/internal/metadata/leader"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/placement"
@@ -82,11 +83,7 @@ func (s *Server) ListVolumes(ctx context.Context, _ *pb.ListVolumesRequest) (*pb
 	if _, err := s.raft.Verify(ctx); err != nil {
 		return nil, err
 	}
-	reply := &pb.ListVolumesReply{}
-	for _, v := range s.leader.Volumes() {
-		reply.Volumes = append(reply.Volumes, metadata.VolumeToPB(v))
-	}
-	return reply, nil
+	return &pb.ListVolumesReply{Volumes: sliceutil.Map(s.leader.Volumes(), metadata.VolumeToPB)}, nil
 }
 
 // GetVolume returns one volume.
@@ -115,10 +112,7 @@ func (s *Server) ResizeVolume(ctx context.Context, req *pb.ResizeVolumeRequest) 
 // RenameVolume renames a detached volume. If another volume has the new name, the same command can
 // rename that volume too.
 func (s *Server) RenameVolume(ctx context.Context, req *pb.RenameVolumeRequest) (*pb.VolumeReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("renaming a volume", state.RenameLevel); err != nil {
+	if err := s.verifyLevel(ctx, "renaming a volume", state.RenameLevel); err != nil {
 		return nil, err
 	}
 	if err := checkNewNames(req.GetName(), req.GetFormer()); err != nil {
@@ -174,18 +168,12 @@ func (s *Server) DeleteVolume(ctx context.Context, req *pb.DeleteVolumeRequest) 
 		}
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return reply, nil
+	return reply, err
 }
 
 // UndeleteVolume takes a volume out of the trash.
 func (s *Server) UndeleteVolume(ctx context.Context, req *pb.UndeleteVolumeRequest) (*pb.VolumeReply, error) {
-	if _, err := s.raft.Verify(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.fsm.RequireLevel("undeleting a volume", state.TrashLevel); err != nil {
+	if err := s.verifyLevel(ctx, "undeleting a volume", state.TrashLevel); err != nil {
 		return nil, err
 	}
 	if err := checkNewNames(req.GetName()); err != nil {
