@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/netns"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 )
 
 // Rules for a network that is degraded but still works.
@@ -86,16 +87,7 @@ func (b *injector) run(ctx context.Context, c Chapter) error {
 }
 
 // pause waits for d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}
+func pause(ctx context.Context, d time.Duration) error { return clock.Wait(ctx, clock.Real(), d) }
 
 func (b *injector) begin(ctx context.Context, e Event) (err error) {
 	w := b.env

@@ -11,28 +11,18 @@ import (
 type id128 [16]byte
 
 func (id id128) string() string {
-	var b [36]byte
-	hex.Encode(b[0:8], id[0:4])
-	b[8] = '-'
-	hex.Encode(b[9:13], id[4:6])
-	b[13] = '-'
-	hex.Encode(b[14:18], id[6:8])
-	b[18] = '-'
-	hex.Encode(b[19:23], id[8:10])
-	b[23] = '-'
-	hex.Encode(b[24:36], id[10:16])
-	return string(b[:])
+	var h [32]byte
+	hex.Encode(h[:], id[:])
+	return string(h[:8]) + "-" + string(h[8:12]) + "-" + string(h[12:16]) + "-" + string(h[16:20]) + "-" + string(h[20:])
 }
 
 func parseID(what, s string) (id id128, err error) {
-	if len(s) != 36 || s[8] != '-' || s[13] != '-' || s[18] != '-' || s[23] != '-' {
-		return id, Errorf(Invalid, "%s id %q is not a UUID (8-4-4-4-12 hex digits)", what, s)
+	if len(s) == 36 && s[8] == '-' && s[13] == '-' && s[18] == '-' && s[23] == '-' {
+		if _, err := hex.Decode(id[:], []byte(s[:8]+s[9:13]+s[14:18]+s[19:23]+s[24:])); err == nil {
+			return id, nil
+		}
 	}
-	packed := s[0:8] + s[9:13] + s[14:18] + s[19:23] + s[24:36]
-	if _, err := hex.Decode(id[:], []byte(packed)); err != nil {
-		return id128{}, Errorf(Invalid, "%s id %q is not a UUID (8-4-4-4-12 hex digits)", what, s)
-	}
-	return id, nil
+	return id128{}, Errorf(Invalid, "%s id %q is not a UUID (8-4-4-4-12 hex digits)", what, s)
 }
 
 // ClusterID identifies a Sextant cluster. It is generated once, at bootstrap.

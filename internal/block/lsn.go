@@ -26,7 +26,7 @@ const (
 	// MaxSeq is the highest sequence number that fits in an LSN.
 	MaxSeq Seq = 1<<seqBits - 1
 	// ReopenSeq is the sequence number at which a writer reopens its volume, well before the
-	// numbers run out (protocol §2.5). At 100,000 records a second, 2^40 numbers last 127 days.
+	// numbers run out. At 100,000 records a second, 2^40 numbers last 127 days.
 	// Reopening at half of that leaves a margin.
 	ReopenSeq Seq = 1 << (seqBits - 1)
 )

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 )
 
 // The files in a server's certificate directory. Clients also have CAFile.
@@ -191,9 +192,7 @@ func (f *Folder) parse(all files) (*identity, error) {
 	last := cas[0].NotAfter // use the latest expiry: an old CA may expire while it is being replaced
 	for _, ca := range cas {
 		id.roots.AddCert(ca)
-		if ca.NotAfter.After(last) {
-			last = ca.NotAfter
-		}
+		last = timeutil.Max(last, ca.NotAfter)
 	}
 	id.noteExpiry(at(CAFile), last)
 	if !f.peers {

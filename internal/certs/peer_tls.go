@@ -41,7 +41,7 @@ func ParseMode(text string) (Mode, error) {
 	return 0, block.Errorf(block.Invalid, "%q is not accept, on or require", text)
 }
 
-// handshakeTimeout is the handshake timeout.
+// handshakeTimeout bounds the TLS handshake of a connection inside the cluster.
 const handshakeTimeout = 10 * time.Second
 
 // ErrPlain is the error with which Take rejects a plain connection when TLS is required.
@@ -177,24 +177,17 @@ func (id *identity) verifyServer(s tls.ConnectionState, want Name, now time.Time
 		return err
 	}
 	name, ok := NameIn(leaf)
-	if !ok || name.Role != want.Role || want.ID != "" && name.ID != want.ID {
-		return block.Errorf(block.Mismatch, "the peer is %s, not %s", describePeer(name, leaf), want.describeExpected())
+	if ok && name.Role == want.Role && (want.ID == "" || name.ID == want.ID) {
+		return nil
 	}
-	return nil
-}
-
-func describePeer(n Name, c *x509.Certificate) string {
-	if n == (Name{}) {
-		return "the owner of the certificate " + c.Subject.String()
+	peer, expected := name.String(), want.String()
+	if name == (Name{}) {
+		peer = "the owner of the certificate " + leaf.Subject.String()
 	}
-	return n.String()
-}
-
-func (n Name) describeExpected() string {
-	if n.ID == "" {
-		return "a peer with the role " + string(n.Role)
+	if want.ID == "" {
+		expected = "a peer with the role " + string(want.Role)
 	}
-	return n.String()
+	return block.Errorf(block.Mismatch, "the peer is %s, not %s", peer, expected)
 }
 
 // explain turns a handshake error into one that says what the operator can do about it.

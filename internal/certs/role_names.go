@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
 // Role is the function that a certificate's owner has in the cluster.
@@ -42,17 +43,10 @@ func ParseName(text string) (Name, error) {
 	role, id, _ := strings.Cut(text, "/")
 	n := Name{Role(role), id}
 	if !slices.Contains(Roles, n.Role) {
-		return n, block.Errorf(block.Invalid, "%q is not ROLE/ID, such as segment/a1 or client/web1; roles are %s", text, rolesText())
+		return n, block.Errorf(block.Invalid, "%q is not ROLE/ID, such as segment/a1 or client/web1; roles are %s", text,
+			strings.Join(sliceutil.Strings(Roles), ", "))
 	}
 	return n, block.CheckName(role, id)
-}
-
-func rolesText() string {
-	var all []string
-	for _, r := range Roles {
-		all = append(all, string(r))
-	}
-	return strings.Join(all, ", ")
 }
 
 // scheme is the scheme of the URI that holds a certificate's Name: sextant://ROLE/ID.

@@ -60,6 +60,44 @@ func Sleep(ctx context.Context, c Clock, d time.Duration) bool {
 	}
 }
 
+// Wait is like Sleep, but returns the error of ctx.
+func Wait(ctx context.Context, c Clock, d time.Duration) error {
+	SleepOrWake(ctx, c, d, nil)
+	return ctx.Err()
+}
+
+// SleepOrWake is like Sleep, but also returns early, with true, on receiving from wake.
+func SleepOrWake(ctx context.Context, c Clock, d time.Duration, wake <-chan struct{}) bool {
+	timer := c.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-timer.C():
+	}
+	return ctx.Err() == nil
+}
+
+// WithTimeout is like context.WithTimeout on the clock c, but only context.Cause reports
+// DeadlineExceeded. The cancel function waits for the timer's goroutine.
+func WithTimeout(parent context.Context, c Clock, d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	timer, done := c.NewTimer(d), make(chan struct{})
+	go func() {
+		defer close(done)
+		defer timer.Stop()
+		select {
+		case <-timer.C():
+			cancel(context.DeadlineExceeded)
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() {
+		cancel(nil)
+		<-done
+	}
+}
+
 // Every calls do once per period of real time, until ctx ends. The first call comes after one period.
 func Every(ctx context.Context, period time.Duration, do func()) {
 	tick := time.NewTicker(period)

@@ -77,8 +77,7 @@ func (c *Cipher) Seal(r *Scratch, next Nonces, pg block.PGIndex, first block.Ind
 	}
 	key := c.keys[c.newest]
 	for i := range n {
-		var s block.CipherMeta
-		metas = append(metas, s)
+		metas = append(metas, block.CipherMeta{})
 		meta := &metas[len(metas)-1]
 		next.put(meta.Nonce(), c.newest, i)
 		aad := r.setAAD(c.volume, pg, first+block.Index(i))

@@ -2,9 +2,7 @@
 // prefix "sextant_" to every name.
 package metrics
 
-import (
-	"github.com/prometheus/client_golang/prometheus"
-)
+import "github.com/prometheus/client_golang/prometheus"
 
 // Histogram buckets. Latencies range from 25 µs, for a write to fast disks, to 52 s, for a write
 // that waited for a quorum.
@@ -48,22 +46,18 @@ type Series struct {
 
 // NewGauge describes a gauge with the given label names.
 func NewGauge(name, help string, labels ...string) Series {
-	return newSeries(prometheus.GaugeValue, name, help, labels)
+	return Series{prometheus.NewDesc("sextant_"+name, help, labels, nil), prometheus.GaugeValue}
 }
 
 // NewCounter describes a counter with the given label names.
 func NewCounter(name, help string, labels ...string) Series {
-	return newSeries(prometheus.CounterValue, name, help, labels)
+	return Series{prometheus.NewDesc("sextant_"+name, help, labels, nil), prometheus.CounterValue}
 }
 
 // NewHistogram describes a histogram with the given label names. Its samples are sent with
 // EmitHistogram.
 func NewHistogram(name, help string, labels ...string) Series {
-	return newSeries(prometheus.UntypedValue, name, help, labels)
-}
-
-func newSeries(kind prometheus.ValueType, name, help string, labels []string) Series {
-	return Series{prometheus.NewDesc("sextant_"+name, help, labels, nil), kind}
+	return Series{prometheus.NewDesc("sextant_"+name, help, labels, nil), prometheus.UntypedValue}
 }
 
 // Emit sends one sample.

@@ -3,6 +3,7 @@ package slab
 import (
 	"fmt"
 	"math/bits"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -56,38 +57,23 @@ func Get(n int) *Buffer {
 	k := max(bits.Len(uint(n-1)), minClass)
 	c := &classes[k]
 	c.mu.Lock()
-	if last := len(c.mu.free) - 1; last >= 0 {
-		b := c.mu.free[last]
-		c.mu.free[last] = nil
-		c.mu.free = c.mu.free[:last]
-		c.mu.Unlock()
-		b.n = n
-		b.refs.Store(1)
-		return b
+	if len(c.mu.free) == 0 {
+		c.growLocked(k)
 	}
-	b := c.growLocked(k)
+	last := len(c.mu.free) - 1
+	b := c.mu.free[last]
+	c.mu.free = slices.Delete(c.mu.free, last, last+1)
 	c.mu.Unlock()
 	b.n = n
 	b.refs.Store(1)
 	return b
 }
 
-// growLocked allocates an arena of buffers of class k. It returns one, and adds the others to the
-// free list.
-func (c *class) growLocked(k int) *Buffer {
-	size := 1 << k
-	total := max(size, arenaBytes)
-	arena := hugeBytes(total)
-	var first *Buffer
-	for off := 0; off < total; off += size {
-		b := &Buffer{data: arena[off : off+size : off+size], class: k}
-		if first == nil {
-			first = b
-			continue
-		}
-		c.mu.free = append(c.mu.free, b)
+// growLocked allocates an arena of buffers of class k, and adds them to the free list.
+func (c *class) growLocked(k int) {
+	for data := range slices.Chunk(hugeBytes(max(1<<k, arenaBytes)), 1<<k) {
+		c.mu.free = append(c.mu.free, &Buffer{data: data, class: k})
 	}
-	return first
 }
 
 // hugeBytes allocates n bytes, in huge pages if the kernel provides them. A disk or socket driver

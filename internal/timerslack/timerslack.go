@@ -102,8 +102,7 @@ func setOnThreads(slack time.Duration) error {
 
 // set sets the timer slack of the calling thread.
 func set(slack time.Duration) error {
-	err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack.Nanoseconds()), 0, 0, 0)
-	if err != nil {
+	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack.Nanoseconds()), 0, 0, 0); err != nil {
 		return block.Wrap(block.Unavailable, err, "setting the timer slack to %v", slack)
 	}
 	return nil

@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"errors"
+	"slices"
 	"syscall"
 )
 
@@ -26,20 +27,12 @@ const (
 
 // errorClasses lists the known errors. This is the only place that classifies them.
 var errorClasses = []struct {
-	errno syscall.Errno
-	class ErrorClass
+	class  ErrorClass
+	errnos []syscall.Errno
 }{
-	{syscall.ENOSPC, Full},
-	{syscall.EDQUOT, Full},
-	{syscall.EMFILE, Scarce}, // the process has reached its descriptor limit
-	{syscall.ENFILE, Scarce}, // the machine has reached its descriptor limit
-	{syscall.ENOMEM, Scarce},
-	{syscall.ENOBUFS, Scarce},
-	{syscall.EAGAIN, Scarce},
-	{syscall.EINTR, Scarce},
-	{syscall.ENOLCK, Scarce},
-	{syscall.EIO, Broken},
-	{syscall.EUCLEAN, Broken},
+	{Full, []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT}},
+	{Scarce, []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN, syscall.EINTR, syscall.ENOLCK}},
+	{Broken, []syscall.Errno{syscall.EIO, syscall.EUCLEAN}},
 }
 
 // Classify classifies err by what it means for the disk that it came from.
@@ -48,7 +41,7 @@ func Classify(err error) ErrorClass {
 		return Good
 	}
 	for _, v := range errorClasses {
-		if errors.Is(err, v.errno) {
+		if slices.ContainsFunc(v.errnos, func(errno syscall.Errno) bool { return errors.Is(err, errno) }) {
 			return v.class
 		}
 	}

@@ -70,6 +70,6 @@ func (f *lockedDir) Close() error {
 	locked.remove(f)
 	f.users.Lock()
 	defer f.users.Unlock()
-	err := retryEINTR(func() error { return unix.Flock(int(f.lock.Fd()), unix.LOCK_UN) })
+	err := RetryEINTR(func() error { return unix.Flock(int(f.lock.Fd()), unix.LOCK_UN) })
 	return errors.Join(err, f.dir.Close(), f.lock.Close())
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
 // OS returns the operating system's file system.
@@ -31,8 +32,8 @@ func pathError(op, name string, err error) error {
 	return &fs.PathError{Op: op, Path: name, Err: err}
 }
 
-// retryEINTR calls fn, and retries as long as it fails with EINTR.
-func retryEINTR(fn func() error) error {
+// RetryEINTR repeats a system call while a signal interrupts it, as happens on network mounts.
+func RetryEINTR(fn func() error) error {
 	for {
 		if err := fn(); !errors.Is(err, unix.EINTR) {
 			return err
@@ -67,7 +68,7 @@ func open(name string, flags int, direct bool) (fd int, err error) {
 	if direct {
 		flags |= unix.O_DIRECT
 	}
-	err = retryEINTR(func() error {
+	err = RetryEINTR(func() error {
 		fd, err = unix.Open(name, flags, filePerm)
 		return err
 	})
@@ -82,11 +83,7 @@ func (osFS) List(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	names := make([]string, len(entries))
-	for i, e := range entries {
-		names[i] = e.Name()
-	}
-	return names, nil
+	return sliceutil.Map(entries, fs.DirEntry.Name), nil
 }
 
 func (o osFS) MkdirAll(dir string) error {
@@ -132,7 +129,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = retryEINTR(func() error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) })
+	err = RetryEINTR(func() error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) })
 	if err != nil {
 		f.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
@@ -150,7 +147,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 
 func (osFS) Space(dir string) (Space, error) {
 	var st unix.Statfs_t
-	if err := retryEINTR(func() error { return unix.Statfs(dir, &st) }); err != nil {
+	if err := RetryEINTR(func() error { return unix.Statfs(dir, &st) }); err != nil {
 		return Space{}, pathError("statfs", dir, err)
 	}
 	unit := block.ByteCount(st.Bsize)

@@ -145,7 +145,7 @@ func (f *osFile) SyncMeta() error { return pathError("fsync", f.name, unix.Fsync
 
 func (f *osFile) Size() (block.ByteCount, error) {
 	var st unix.Stat_t
-	if err := retryEINTR(func() error { return unix.Fstat(f.fd, &st) }); err != nil {
+	if err := RetryEINTR(func() error { return unix.Fstat(f.fd, &st) }); err != nil {
 		return 0, pathError("fstat", f.name, err)
 	}
 	return block.ByteCount(st.Size), nil
@@ -156,7 +156,7 @@ func (f *osFile) Allocate(size block.ByteCount) error {
 	if err != nil {
 		return err
 	}
-	err = retryEINTR(func() error { return unix.Fallocate(f.fd, 0, 0, int64(size)) })
+	err = RetryEINTR(func() error { return unix.Fallocate(f.fd, 0, 0, int64(size)) })
 	if errors.Is(err, unix.EOPNOTSUPP) { // some network and FUSE file systems
 		err = f.writeZeroes(had, size)
 	}
@@ -182,7 +182,7 @@ func (f *osFile) writeZeroes(from, to block.ByteCount) error {
 }
 
 func (f *osFile) Truncate(size block.ByteCount) error {
-	return pathError("ftruncate", f.name, retryEINTR(func() error { return unix.Ftruncate(f.fd, int64(size)) }))
+	return pathError("ftruncate", f.name, RetryEINTR(func() error { return unix.Ftruncate(f.fd, int64(size)) }))
 }
 
 // Close does not retry after EINTR. Linux has already released the descriptor by then, and another

@@ -147,8 +147,8 @@ func (q *Comparison) collect(links []*Conn, copies []Copy, m wire.Digest, mayRet
 	return !retry
 }
 
-// Stands asks all copies for their log positions, without examining their data. Errors are returned
-// in each Copy.
+// Stands asks all copies for their log positions (SCL and oldest readable LSN), without examining
+// their data. Errors are returned in each Copy.
 func (q *Comparison) Stands(ctx context.Context) []Copy {
 	links, copies := q.queryPositions(ctx)
 	closeAll(links)

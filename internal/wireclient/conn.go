@@ -108,11 +108,11 @@ func (p *Conn) Place() wire.Place {
 	return wire.Place{Volume: p.Ident.Volume, PG: p.Ident.PG, Segment: p.Ident.Segment}
 }
 
-// Quote makes later requests use the peer's membership epoch, if that is higher. A segment lacks
-// the current epoch while it is dropped from its group (R29), or until a gateway has told it of a
-// change. Adopting the epoch is safe, because fetching data from a peer commits nothing. It is
-// enough that both segments have promised the same volume epoch (R20): a gateway counts quorums by
-// its own configuration.
+// Quote makes later requests carry the peer's membership epoch, if that is higher than ours. Our
+// segment lacks the current epoch while it is dropped from its group (R29), or until a gateway has
+// told it of a change. Adopting the epoch is safe, because fetching data from a peer commits nothing.
+// It is enough that both segments have promised the same volume epoch (R20): a gateway counts quorums
+// by its own configuration.
 func (p *Conn) Quote(s *wire.Stand) { p.Ident.Member = max(p.Ident.Member, s.Member) }
 
 // Stands receives the reply to a STANDING request for n segments.

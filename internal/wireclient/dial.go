@@ -1,6 +1,7 @@
 package wireclient
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"syscall"
@@ -42,11 +43,7 @@ type Call struct {
 // *net.TCPConn, or a *tlsconn.Conn that wraps one, and has no deadline. Error kinds: Unavailable,
 // Mismatch, those of a refusal, and those of certs.Peers.Call.
 func (c Call) Dial(ctx context.Context) (nc net.Conn, r *wire.Reader, w wire.Welcome, err error) {
-	within := c.Within
-	if within == 0 {
-		within = DialTimeout
-	}
-	dialCtx, cancel := context.WithTimeout(ctx, within)
+	dialCtx, cancel := context.WithTimeout(ctx, cmp.Or(c.Within, DialTimeout))
 	defer cancel()
 	conn, err := dialerFor(c.Purpose).DialContext(dialCtx, "tcp", c.Address)
 	if err != nil {

@@ -1,5 +1,5 @@
 // Package journal decides which of a volume's changes go into each restore point and each pack of
-// its backup. It is a pure state machine. Its shell, package upload, supplies the records that the
+// its backup. It is a pure state machine. Package upload does the I/O: it supplies the records that the
 // gateway has committed, and stores the packs.
 //
 // Each group has a position: the last of its records that the packs contain. The following records

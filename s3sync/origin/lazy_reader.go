@@ -42,7 +42,7 @@ type Config struct {
 type Origin struct {
 	cfg    Config
 	of     metadata.Origin
-	ctx    context.Context //nolint:containedctx // what is read serves several requests
+	ctx    context.Context //nolint:containedctx // a fetch outlives the request that started it, because others share it
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 	views  *cache[struct{}, *view.View]

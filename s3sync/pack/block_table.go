@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"cmp"
 	"encoding/binary"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -163,11 +164,5 @@ func decodeTable(b []byte, first MomentNumber, groupBlocks uint64) (*Table, erro
 
 // order compares two runs in the sort order of a table.
 func order(a, b *Run) int {
-	switch {
-	case a.Block != b.Block:
-		return int(int64(a.Block) - int64(b.Block))
-	case a.Moment != b.Moment:
-		return int(int64(b.Moment - a.Moment))
-	}
-	return 0
+	return cmp.Or(cmp.Compare(a.Block, b.Block), cmp.Compare(b.Moment, a.Moment))
 }

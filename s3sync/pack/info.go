@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/packpb"
 )
 
@@ -175,18 +176,12 @@ func nameFrom(n *packpb.Name) Name {
 	return Name{Epoch: block.VolumeEpoch(n.GetEpoch()), Number: Number(n.GetNumber()), Writer: Writer(n.GetWriter())}
 }
 
-func positionsToPB(all []Position) (out []*packpb.Position) {
-	for _, x := range all {
-		out = append(out, &packpb.Position{Group: uint32(x.Group), Lsn: uint64(x.LSN), Whole: uint64(x.Whole)})
-	}
-	return out
+func (x Position) toPB() *packpb.Position {
+	return &packpb.Position{Group: uint32(x.Group), Lsn: uint64(x.LSN), Whole: uint64(x.Whole)}
 }
 
-func positionsFrom(all []*packpb.Position) (out []Position) {
-	for _, x := range all {
-		out = append(out, Position{Group: block.PGIndex(x.GetGroup()), LSN: block.LSN(x.GetLsn()), Whole: block.LSN(x.GetWhole())})
-	}
-	return out
+func positionFrom(x *packpb.Position) Position {
+	return Position{Group: block.PGIndex(x.GetGroup()), LSN: block.LSN(x.GetLsn()), Whole: block.LSN(x.GetWhole())}
 }
 
 func (i *Info) encode() ([]byte, error) {
@@ -201,15 +196,13 @@ func (i *Info) encode() ([]byte, error) {
 	for _, x := range i.Moments {
 		at := &packpb.Moment{Number: uint64(x.Number), UnixNano: x.Time.UnixNano(), Lsn: uint64(x.LSN),
 			VolumeSize: uint64(x.Size), Lacks: x.Lacks, ClockUnixNano: toNano(x.Clock)}
-		for _, g := range x.Unreachable {
-			at.Unreachable = append(at.Unreachable, uint32(g))
-		}
+		at.Unreachable = sliceutil.Map(x.Unreachable, func(g block.PGIndex) uint32 { return uint32(g) })
 		if o := x.Origin; o != nil {
 			at.Origin = o.toPB()
 		}
 		m.Moments = append(m.Moments, at)
 	}
-	m.Positions = positionsToPB(i.Positions)
+	m.Positions = sliceutil.Map(i.Positions, Position.toPB)
 	for _, x := range i.Parts {
 		m.Parts = append(m.Parts, &packpb.Part{
 			Group: uint32(x.Group), After: uint64(x.After), UpTo: uint64(x.UpTo),
@@ -260,9 +253,7 @@ func pointFrom(x *packpb.Moment) (Moment, error) {
 		Number: MomentNumber(x.GetNumber()), Time: time.Unix(0, x.GetUnixNano()), LSN: block.LSN(x.GetLsn()),
 		Size: block.ByteCount(x.GetVolumeSize()), Lacks: x.GetLacks(), Clock: fromNano(x.GetClockUnixNano()),
 	}
-	for _, g := range x.GetUnreachable() {
-		m.Unreachable = append(m.Unreachable, block.PGIndex(g))
-	}
+	m.Unreachable = sliceutil.Map(x.GetUnreachable(), func(g uint32) block.PGIndex { return block.PGIndex(g) })
 	if x.GetOrigin() != nil {
 		o, ok := originFrom(x.GetOrigin())
 		if !ok {
@@ -304,7 +295,7 @@ func scanInfo(b []byte, visit func(Moment)) (*Info, error) {
 	if i.GroupSize < block.MinPGSize || i.GroupSize > block.MaxPGSize {
 		return nil, block.Errorf(block.Corrupt, "the backup object has an invalid group size of %d bytes", i.GroupSize)
 	}
-	i.Positions = positionsFrom(m.GetPositions())
+	i.Positions = sliceutil.Map(m.GetPositions(), positionFrom)
 	for n, x := range m.GetParts() {
 		p := Part{
 			Group: block.PGIndex(x.GetGroup()), After: block.LSN(x.GetAfter()), UpTo: block.LSN(x.GetUpTo()),

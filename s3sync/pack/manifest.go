@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/packpb"
 )
@@ -74,12 +76,7 @@ func (p *Points) Add(m Moment) {
 	}
 	p.Count++
 	p.Last, p.LastTime = m.Number, m.Time
-	if taken.Before(p.MinTime) {
-		p.MinTime = taken
-	}
-	if taken.After(p.MaxTime) {
-		p.MaxTime = taken
-	}
+	p.MinTime, p.MaxTime = timeutil.Min(p.MinTime, taken), timeutil.Max(p.MaxTime, taken)
 	if o := m.Origin; o != nil && !slices.ContainsFunc(p.Origins, func(x Origin) bool { return x.Volume == o.Volume && x.Moment == o.Moment }) {
 		p.Origins = append(p.Origins, *o)
 	}
@@ -158,7 +155,7 @@ const (
 func (m *Manifest) Encode() ([]byte, error) {
 	p := &packpb.Manifest{
 		Cluster: m.Cluster[:], Volume: m.Volume[:], VolumeName: m.VolumeName, GroupSize: uint64(m.GroupSize), Name: m.Name.toPB(), Log: m.Log.toPB(),
-		Positions: positionsToPB(m.Positions), LogDigest: uint64(m.LogDigest),
+		Positions: sliceutil.Map(m.Positions, Position.toPB), LogDigest: uint64(m.LogDigest), Lost: sliceutil.Map(m.Lost, time.Time.UnixNano),
 	}
 	for _, g := range m.Gaps {
 		p.Gaps = append(p.Gaps, &packpb.Gap{After: uint64(g.After), Before: uint64(g.Before)})
@@ -173,9 +170,6 @@ func (m *Manifest) Encode() ([]byte, error) {
 	}
 	for _, c := range m.Condemned {
 		p.Condemned = append(p.Condemned, &packpb.Condemned{Key: string(c.Key), Since: c.Since.Unix(), Size: uint64(c.Size)})
-	}
-	for _, t := range m.Lost {
-		p.Lost = append(p.Lost, t.UnixNano())
 	}
 	plain, err := proto.MarshalOptions{Deterministic: true}.Marshal(p)
 	if err != nil {
@@ -221,7 +215,8 @@ func (r *Reader) Manifest(b []byte) (*Manifest, error) {
 func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 	m := &Manifest{
 		VolumeName: p.GetVolumeName(), GroupSize: block.ByteCount(p.GetGroupSize()), Name: nameFrom(p.GetName()), Log: nameFrom(p.GetLog()),
-		Positions: positionsFrom(p.GetPositions()), LogDigest: Digest(p.GetLogDigest()),
+		Positions: sliceutil.Map(p.GetPositions(), positionFrom), LogDigest: Digest(p.GetLogDigest()),
+		Lost: sliceutil.Map(p.GetLost(), func(t int64) time.Time { return time.Unix(0, t) }),
 	}
 	for _, g := range p.GetGaps() {
 		m.Gaps = append(m.Gaps, Gap{After: MomentNumber(g.GetAfter()), Before: MomentNumber(g.GetBefore())})
@@ -248,9 +243,6 @@ func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 			}
 		}
 		m.Runs = append(m.Runs, r)
-	}
-	for _, t := range p.GetLost() {
-		m.Lost = append(m.Lost, time.Unix(0, t))
 	}
 	for _, c := range p.GetCondemned() {
 		k := objstore.Key(c.GetKey())

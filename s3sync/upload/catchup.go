@@ -255,7 +255,7 @@ func contents(tap uplink.Volume, i block.PGIndex, first block.Index, data []byte
 	for n := 0; n < len(data); n += block.Size {
 		b := data[n:][:block.Size]
 		kind := pack.Data
-		if isZero(b) {
+		if !slices.ContainsFunc(b, func(x byte) bool { return x != 0 }) {
 			kind = pack.Zero
 		}
 		if k := len(all) - 1; k < 0 || all[k].Kind != kind {
@@ -278,13 +278,4 @@ func contents(tap uplink.Volume, i block.PGIndex, first block.Index, data []byte
 		}
 	}
 	return all, nil
-}
-
-func isZero(b []byte) bool {
-	for _, x := range b {
-		if x != 0 {
-			return false
-		}
-	}
-	return true
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
+	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
@@ -80,10 +82,7 @@ func (s *session) compactLoop() {
 	c, authority := s.newCompactor()
 	var schedule compactionSchedule
 	var reported expiry.Result
-	for {
-		if !clock.Sleep(s.ctx, s.a.cfg.Clock, compactCheckInterval) {
-			return
-		}
+	for clock.Sleep(s.ctx, s.a.cfg.Clock, compactCheckInterval) {
 		st, plan := s.status(), s.a.plan.Load()
 		due, examine := schedule.due(s.a.cfg.Clock.Elapsed(), st, plan)
 		// Without a backup record in the metadata service, the session knows that it owns the
@@ -144,11 +143,7 @@ type legacyCalls struct{ tap uplink.Volume }
 // named returns the pinned restore points.
 func (t legacyCalls) named(ctx context.Context, before time.Time) ([]pack.MomentNumber, error) {
 	all, err := t.tap.Forget(ctx, before)
-	numbers := make([]pack.MomentNumber, 0, len(all))
-	for _, n := range all {
-		numbers = append(numbers, n.Moment)
-	}
-	return numbers, err
+	return sliceutil.Map(all, func(n metadata.Snapshot) pack.MomentNumber { return n.Moment }), err
 }
 
 // looked releases the data keys and the origin that no restore point needs any more.

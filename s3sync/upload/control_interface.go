@@ -16,12 +16,12 @@ import (
 // Control returns the backup agent's interface to the archive. It is for use within this module.
 func (a *Archive) Control() uplink.Control { return control{a} }
 
+// control implements uplink.Control, which documents its methods.
 type control struct{ a *Archive }
 
-// Open implements uplink.Control.
 func (c control) Open(v uplink.Volume) volume.Backup { return c.a.open(v) }
 
-// begun waits until an open volume's session has finished starting up, and returns the session.
+// begun waits until an open volume's session has found the end of the stored history, and returns the session.
 func (c control) begun(ctx context.Context, id block.VolumeID) (*session, error) {
 	var b *volumeBackup
 	for _, x := range c.a.volumes() {
@@ -52,7 +52,6 @@ func (c control) begun(ctx context.Context, id block.VolumeID) (*session, error)
 	return s, err
 }
 
-// Repair implements uplink.Control.
 func (c control) Repair(ctx context.Context, id block.VolumeID) error {
 	for {
 		s, err := c.begun(ctx, id)
@@ -75,7 +74,6 @@ func (c control) Repair(ctx context.Context, id block.VolumeID) error {
 	}
 }
 
-// Closing implements uplink.Control.
 func (c control) Closing() []block.VolumeID {
 	var closed []*session
 	c.a.mu.Lock()
@@ -100,7 +98,6 @@ func (c control) Closing() []block.VolumeID {
 	return slices.Compact(ids)
 }
 
-// Fenced implements uplink.Control.
 func (c control) Fenced(f record.Fenced) {
 	c.a.mu.Lock()
 	running := c.a.mu.sessions[f.Volume]
@@ -116,7 +113,6 @@ func (c control) Fenced(f record.Fenced) {
 	}
 }
 
-// Refresh implements uplink.Control.
 func (c control) Refresh() {
 	notifyChan(c.a.refresh)
 	for _, b := range c.a.volumes() {
@@ -126,7 +122,6 @@ func (c control) Refresh() {
 	}
 }
 
-// Wait implements uplink.Control.
 func (c control) Wait(ctx context.Context, id block.VolumeID) (bool, error) {
 	for {
 		c.a.mu.Lock()

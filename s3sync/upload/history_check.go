@@ -9,6 +9,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -84,31 +85,31 @@ func (r *checkSchedule) due(now time.Duration, head pack.Name) bool {
 func (s *session) checkLoop() {
 	var r checkSchedule
 	c := checker{session: s}
-	clock := s.a.cfg.Clock
-	next := clock.Elapsed() + time.Duration(s.a.cfg.Uplink.Rand()%uint64(checkEvery)) // staggers the checks of a gateway's volumes
+	now := s.a.cfg.Clock.Elapsed
+	next := now() + time.Duration(s.a.cfg.Uplink.Rand()%uint64(checkEvery)) // staggers the checks of a gateway's volumes
 	for s.ctx.Err() == nil {
 		s.mu.Lock()
 		request, head := s.mu.request, client.NameOf(s.mu.head.Pack)
 		s.mu.Unlock()
 		urgent := request.asked != 0 && !request.checked
-		if now := clock.Elapsed(); urgent || now >= next {
-			next = now + checkEvery
-			if c.target == (pack.Name{}) && (r.due(now, head) || urgent) {
+		if began := now(); urgent || began >= next {
+			next = began + checkEvery
+			if c.target == (pack.Name{}) && (r.due(began, head) || urgent) {
 				c.target = head
 			}
 			if pause := c.check(urgent); pause > 0 {
-				next = clock.Elapsed() + pause
+				next = now() + pause
 			} else if urgent {
 				s.mu.Lock()
 				s.mu.request.checked = s.mu.request.asked == request.asked
 				s.mu.Unlock()
 			}
 		}
-		pause := next - clock.Elapsed()
+		pause := next - now()
 		if s.answerRequest() != nil {
 			pause = min(pause, recheckUrgent)
 		}
-		s.sleep(s.ctx, pause, s.wakeCheck)
+		clock.SleepOrWake(s.ctx, s.a.cfg.Clock, pause, s.wakeCheck)
 	}
 }
 

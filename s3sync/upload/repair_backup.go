@@ -3,6 +3,7 @@ package upload
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
@@ -57,12 +58,7 @@ func (s *session) acceptLocked(damage []record.Damage, read bool) {
 // needsReset reports whether an unrepaired damage report with a number above accepted names no
 // block ranges. Only a reset (a full re-upload) can repair such damage.
 func needsReset(damage []record.Damage, accepted record.DamageNumber) bool {
-	for _, d := range damage {
-		if !d.Repaired && d.Number > accepted && len(d.Extents) == 0 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(damage, func(d record.Damage) bool { return !d.Repaired && d.Number > accepted && len(d.Extents) == 0 })
 }
 
 // repair uploads the damaged blocks again, waits until they are stored, and commits the result to

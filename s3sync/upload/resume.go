@@ -11,6 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/journal"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -60,7 +61,7 @@ func (s *session) awaitDrain(e *session) {
 		s.mu.Lock()
 		s.mu.since = timeutil.MinNonZero(s.mu.since, before.Since)
 		s.mu.Unlock()
-		s.sleep(s.ctx, drainTimeout, e.done)
+		clock.SleepOrWake(s.ctx, s.a.cfg.Clock, drainTimeout, e.done)
 		now := e.status()
 		outage := errors.Is(now.Err, block.Unavailable) && now.Store == s.store.String() && !e.outdated()
 		if s.ctx.Err() != nil || e.uploads.Err() != nil || !outage && now.Packs == before.Packs {
@@ -270,11 +271,8 @@ func planStart(found *chain.Survey, self record.Session, wrote lastPack, highest
 	end := &found.End
 	p := startPlan{found: found, self: self, journal: journal.Config{
 		Epoch: self.Epoch, Writer: pack.Writer(self.Writer), Follows: end.Name, Lacks: end.Incomplete, Positions: end.Positions,
-		Moment: max(end.Last, highest, wrote.point), Time: end.Time,
+		Moment: max(end.Last, highest, wrote.point), Time: timeutil.Max(end.Time, wrote.time),
 	}}
-	if wrote.time.After(end.Time) {
-		p.journal.Time = wrote.time
-	}
 	sameNames := client.PackOf(wrote.name).Session() == self
 	switch {
 	case sameNames && wrote.name != end.Name:

@@ -1,6 +1,7 @@
 package upload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/journal"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -163,11 +165,7 @@ func (s *session) run() (final bool) {
 		if !asked && s.idle() {
 			s.tap.Sleep(s.ctx.Done(), s.wanted)
 		}
-		select {
-		case <-s.ctx.Done():
-		case <-s.wakeRun:
-		case <-s.a.cfg.Clock.After(pointInterval):
-		}
+		clock.SleepOrWake(s.ctx, s.a.cfg.Clock, pointInterval, s.wakeRun)
 	}
 	s.buildPack(true)
 	s.puts.Wait()
@@ -189,7 +187,7 @@ func (s *session) finish() (final bool) {
 		if !errors.Is(err, block.Unavailable) || attempt == commitAttempts {
 			return err == nil && r.Final && rec.Final
 		}
-		s.sleep(s.uploads, time.Second, nil)
+		clock.Sleep(s.uploads, s.a.cfg.Clock, time.Second)
 	}
 	return false
 }
@@ -242,17 +240,6 @@ func (s *session) outdated() bool {
 	return s.mu.hasRecord && now > s.mu.generation
 }
 
-// sleep returns after d, when ctx ends, or when wake receives.
-func (s *session) sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	t := s.a.cfg.Clock.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-wake:
-	case <-t.C():
-	}
-}
-
 // notifyChan wakes the goroutine that receives from c, without blocking.
 func notifyChan(c chan<- struct{}) {
 	select {
@@ -278,7 +265,7 @@ func (s *session) retryUntilDone(ctx context.Context, what string, note func(err
 		if s.isNewError(err) {
 			s.log.Error("the backup has stopped; writes continue without one", "doing", what, "err", err)
 		}
-		if s.sleep(ctx, refusedPause, s.retry); ctx.Err() != nil {
+		if !clock.SleepOrWake(ctx, s.a.cfg.Clock, refusedPause, s.retry) {
 			return err
 		}
 	}
@@ -370,9 +357,7 @@ func (s *session) status() Status {
 	st := s.mu.status
 	st.Waiting, st.Since = s.mu.inFlightBytes, s.mu.since
 	for _, f := range s.mu.pending[:min(len(s.mu.pending), maxPutsInFlight)] {
-		if st.Err == nil {
-			st.Err = f.err
-		}
+		st.Err = cmp.Or(st.Err, f.err)
 	}
 	if s.mu.historyErr != nil {
 		st.Err, st.Since = s.mu.historyErr, timeutil.MinNonZero(st.Since, s.mu.historyErrSince)

@@ -108,19 +108,14 @@ func New(cfg Config) *Archive {
 	return a
 }
 
-// reloadPlan reloads the plan.
+// reloadPlan reads the backup settings. If that fails, the previous plan stays in effect.
 func (a *Archive) reloadPlan() {
 	p, err := a.cfg.Plan()
 	if err != nil {
 		a.cfg.Logger.Debug("cannot read the backup settings", "err", err)
 		return
 	}
-	if p.Every == 0 {
-		p.Every = DefaultEvery
-	}
-	if p.Keep == (retention.Policy{}) {
-		p.Keep = retention.DefaultPolicy
-	}
+	p.Every, p.Keep = cmp.Or(p.Every, DefaultEvery), cmp.Or(p.Keep, retention.DefaultPolicy)
 	a.plan.Store(&p)
 	a.planned.Store(true)
 }
@@ -159,11 +154,7 @@ func (a *Archive) planLoop() {
 		for _, b := range a.volumes() {
 			b.applyPlan()
 		}
-		select {
-		case <-a.ctx.Done():
-		case <-a.refresh:
-		case <-a.cfg.Clock.After(a.cfg.Uplink.PlanEvery):
-		}
+		clock.SleepOrWake(a.ctx, a.cfg.Clock, a.cfg.Uplink.PlanEvery, a.refresh)
 	}
 }
 

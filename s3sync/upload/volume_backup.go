@@ -12,11 +12,10 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
-	"github.com/sextantdisk/sextant/volume"
 )
 
-// volumeBackup is the backup of one open volume. It runs at most one session at a time, and replaces
-// the session when the plan changes.
+// volumeBackup is the backup of one open volume, and implements volume.Backup. It runs at most one
+// session at a time, and replaces the session when the plan changes.
 type volumeBackup struct {
 	a      *Archive
 	number uint64 // orders the volumes of an archive
@@ -115,7 +114,6 @@ func (b *volumeBackup) restart(s *session, lost objstore.Key) {
 	b.startLocked(s.store, lost)
 }
 
-// Want implements volume.Backup.
 func (b *volumeBackup) Want(saved bool) {
 	b.mu.Lock()
 	changed := b.mu.unsaved == saved
@@ -158,14 +156,12 @@ func (b *volumeBackup) session() *session {
 	return b.mu.current
 }
 
-// Take implements volume.Backup.
 func (b *volumeBackup) Take(token block.MomentToken) {
 	if s := b.session(); s != nil {
 		s.requestPoint(token)
 	}
 }
 
-// Taken implements volume.Backup.
 func (b *volumeBackup) Taken() (token block.MomentToken, moment block.MomentNumber, at time.Time) {
 	s := b.session()
 	if s == nil {
@@ -176,14 +172,12 @@ func (b *volumeBackup) Taken() (token block.MomentToken, moment block.MomentNumb
 	return s.mu.request.answered, s.mu.request.answer.Number, s.mu.request.answer.Time
 }
 
-// Last implements volume.Backup.
 func (b *volumeBackup) Last() {
 	if s := b.session(); s != nil {
 		s.Last()
 	}
 }
 
-// Late implements volume.Backup.
 func (b *volumeBackup) Late() (d time.Duration, behind int, ok bool) {
 	s := b.session()
 	if s == nil {
@@ -193,7 +187,6 @@ func (b *volumeBackup) Late() (d time.Duration, behind int, ok bool) {
 	return s.late()
 }
 
-// Refused implements volume.Backup.
 func (b *volumeBackup) Refused() bool {
 	s := b.session()
 	if s == nil {
@@ -204,7 +197,6 @@ func (b *volumeBackup) Refused() bool {
 	return err != nil && !errors.Is(err, block.Unavailable)
 }
 
-// Over implements volume.Backup.
 func (b *volumeBackup) Over(had bool) {
 	b.mu.Lock()
 	s := b.mu.current
@@ -265,5 +257,3 @@ func (s *signal) await(ctx context.Context, done func() (bool, error)) error {
 		}
 	}
 }
-
-var _ volume.Backup = (*volumeBackup)(nil)

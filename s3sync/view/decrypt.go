@@ -18,7 +18,7 @@ type Unlock func(ctx context.Context, volume block.VolumeID, name string, wrappe
 
 // Keys provides the ciphers of encrypted volumes, and caches the keys that it has unwrapped.
 type Keys struct {
-	ctx    context.Context //nolint:containedctx // that of what is read, later, too
+	ctx    context.Context //nolint:containedctx // keys are unwrapped later, by methods without a context
 	unlock Unlock
 
 	// lock guards ciphers. It is a channel, because unlock may make requests or prompt the user.

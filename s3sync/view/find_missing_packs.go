@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
@@ -101,10 +102,7 @@ func (s *surveyor) locate(ctx context.Context) error {
 	}
 	selected := s.rule.Select(s.base, s.listed)
 	s.Foreign, s.ForeignBase = selected.Foreign, selected.ForeignBase
-	eligible := make([]Listed, len(selected.Eligible))
-	for i, p := range selected.Eligible {
-		eligible[i] = Listed(p)
-	}
+	eligible := sliceutil.Map(selected.Eligible, func(p chain.Pack) Listed { return Listed(p) })
 	found, err := s.packs.findChain(ctx, s.volume, eligible, s.base)
 	if err != nil {
 		return err

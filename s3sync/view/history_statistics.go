@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -106,10 +107,8 @@ func (p *Packs) summarizeState(ctx context.Context, v Volume, state *State) (Sum
 		}
 		ofRuns.Go(func() (err error) { points[i], err = p.summarize(ctx, v, &runs[i]); return err })
 	}
-	for _, err := range []error{ofRuns.Wait(), ofLog.Wait()} {
-		if err != nil {
-			return s, err
-		}
+	if err := cmp.Or(ofRuns.Wait(), ofLog.Wait()); err != nil {
+		return s, err
 	}
 	for _, x := range points {
 		s.add(x)

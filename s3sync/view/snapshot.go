@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -51,7 +52,7 @@ func (v Volume) SetName(ctx context.Context, n Named) error {
 		switch {
 		case err == nil && bytes.Equal(there, b): // stored by a request whose reply was lost
 			return nil
-		case err != nil && !errors.Is(err, block.Corrupt) && !errors.Is(err, block.NotFound):
+		case err != nil && !Unreadable(err):
 			return err
 		}
 		if err := v.Store.Delete(ctx, k); err != nil {
@@ -177,9 +178,7 @@ func (h *History) Condemned() (bytes block.ByteCount, since time.Time) {
 	}
 	for _, x := range h.manifest.Condemned {
 		bytes += x.Size
-		if x.Since.After(since) {
-			since = x.Since
-		}
+		since = timeutil.Max(since, x.Since)
 	}
 	return bytes, since
 }

@@ -2,6 +2,7 @@ package view
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -98,12 +99,7 @@ func (v *View) Groups() ([]block.PGIndex, error) {
 			found[g] = true
 		}
 	}
-	all := make([]block.PGIndex, 0, len(found))
-	for g := range found {
-		all = append(all, g)
-	}
-	slices.Sort(all)
-	return all, nil
+	return slices.Sorted(maps.Keys(found)), nil
 }
 
 // Group reads all data of a group in bulk. It passes each block to visit once, in no particular

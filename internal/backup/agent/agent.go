@@ -20,6 +20,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/upload"
@@ -182,7 +183,7 @@ func (a *Agent) close(ctx context.Context) {
 		a.publishLast(ctx)
 	}
 	if ctx.Err() == nil && a.tasks.unreported() { // lets other gateways take the tasks at once
-		ctx, cancel := withTimeout(ctx, a.clock, time.Second)
+		ctx, cancel := clock.WithTimeout(ctx, a.clock, time.Second)
 		defer cancel()
 		_ = a.poll(ctx) // otherwise their leases expire
 	}
@@ -204,14 +205,7 @@ func (a *Agent) jitter(limit time.Duration) time.Duration {
 
 // sleep waits for d, or until wake is raised. It returns false if ctx ends first. wake may be nil.
 func (a *Agent) sleep(ctx context.Context, d time.Duration, wake signal) bool {
-	timer := a.clock.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-wake:
-	case <-timer.C():
-	}
-	return ctx.Err() == nil
+	return clock.SleepOrWake(ctx, a.clock, d, wake)
 }
 
 // group is a set of goroutines that are cancelled and joined together.
@@ -257,16 +251,13 @@ func (s signal) raise() {
 // uplinkCluster implements uplink.Cluster, the uploader's interface to the agent.
 type uplinkCluster struct{ a *Agent }
 
-// Generation implements uplink.Cluster.
 func (l uplinkCluster) Generation() record.Generation {
 	c, _ := l.a.state.get()
 	return c.Generation
 }
 
-// Now implements uplink.Cluster.
 func (l uplinkCluster) Now() (time.Time, bool) { return l.a.state.now() }
 
-// Confirm implements uplink.Cluster.
 func (l uplinkCluster) Confirm(ctx context.Context, s objstore.Store) (record.Cluster, error) {
 	sent := l.a.clock.Elapsed()
 	c, err := l.a.gate.Confirm(ctx, s)
@@ -276,38 +267,14 @@ func (l uplinkCluster) Confirm(ctx context.Context, s objstore.Store) (record.Cl
 	return c, err
 }
 
-// Recheck implements uplink.Cluster.
 func (l uplinkCluster) Recheck(ctx context.Context, s objstore.Store) (record.Cluster, error) {
 	return l.a.gate.Recheck(ctx, s)
 }
 
-// Report implements uplink.Cluster.
 func (l uplinkCluster) Report(r record.Report) { l.a.state.queue(r) }
-
-// withTimeout is context.WithTimeout on an injected clock. The cancel function waits for the timer's goroutine.
-func withTimeout(parent context.Context, c clock.Clock, d time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(parent)
-	timer, done := c.NewTimer(d), make(chan struct{})
-	go func() {
-		defer close(done)
-		defer timer.Stop()
-		select {
-		case <-timer.C():
-			cancel(context.DeadlineExceeded)
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, func() {
-		cancel(nil)
-		<-done
-	}
-}
 
 // byVolume returns a map's values in the order of their keys, so that requests do not depend on map order.
 func byVolume[T any](m map[block.VolumeID]T) []T {
-	all := make([]T, 0, len(m))
-	for _, id := range slices.SortedFunc(maps.Keys(m), func(a, b block.VolumeID) int { return bytes.Compare(a[:], b[:]) }) {
-		all = append(all, m[id])
-	}
-	return all
+	ids := slices.SortedFunc(maps.Keys(m), func(a, b block.VolumeID) int { return bytes.Compare(a[:], b[:]) })
+	return sliceutil.Map(ids, func(id block.VolumeID) T { return m[id] })
 }

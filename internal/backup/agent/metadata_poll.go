@@ -8,6 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 )
 
 // repeatAfter is the delay before a progress report is sent a second time. The leader commits
@@ -61,11 +62,7 @@ func (s *clusterState) observe(c record.Cluster, sent time.Duration) (changed bo
 	if s.base.IsZero() {
 		s.base = s.clock.Now().Round(0).Add(-now)
 	}
-	if earliest, latest := c.Now.Add(-now), c.Now.Add(-sent); s.base.Before(earliest) {
-		s.base = earliest
-	} else if s.base.After(latest) {
-		s.base = latest
-	}
+	s.base = timeutil.Min(timeutil.Max(s.base, c.Now.Add(-now)), c.Now.Add(-sent))
 	return changed
 }
 
@@ -122,7 +119,7 @@ func (a *Agent) pollLoop(ctx context.Context) {
 }
 
 func (a *Agent) poll(ctx context.Context) error {
-	ctx, cancel := withTimeout(ctx, a.clock, metadataTimeout)
+	ctx, cancel := clock.WithTimeout(ctx, a.clock, metadataTimeout)
 	defer cancel()
 	p := record.Poll{Gateway: a.cfg.Gateway, Keys: a.cfg.HasKeys, Reports: a.state.due(), Closing: a.uploads.Closing()}
 	if p.Running, p.Ended, p.Slots = a.tasks.snapshot(); a.health.unusable() {

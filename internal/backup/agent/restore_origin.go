@@ -10,6 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/uplink"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/origin"
@@ -51,7 +52,7 @@ func (f *originSet) list() []*originStore {
 	return byVolume(f.all)
 }
 
-// attach makes a volume report its origin's present address to the uploader.
+// attach wraps v so that it reports its origin's current store address to the uploader.
 func (f *originSet) attach(v uplink.Volume) uplink.Volume {
 	x := f.of(v.Volume().ID)
 	if x == nil {
@@ -69,7 +70,6 @@ type volumeWithOrigin struct {
 // uplinkVolume can be embedded, although the interface has a method named Volume.
 type uplinkVolume = uplink.Volume
 
-// Cut implements uplink.Volume.
 func (v volumeWithOrigin) Cut() volume.Cut {
 	cut := v.uplinkVolume.Cut()
 	if address := v.store.String(); cut.Origin != nil && cut.Origin.Store != address {
@@ -79,7 +79,8 @@ func (v volumeWithOrigin) Cut() volume.Cut {
 	return cut
 }
 
-// originStore forwards each request to the store that currently holds one open volume's origin.
+// originStore is an objstore.Store that forwards each read to the store that currently holds one open
+// volume's origin.
 type originStore struct {
 	id     block.VolumeID
 	name   string
@@ -89,14 +90,14 @@ type originStore struct {
 	faulty atomic.Bool                    // a fault has been reported
 }
 
-// trackedOrigin reports the faults that reads find, and leaves the originSet when it is closed.
+// trackedOrigin is a volume.Origin that reports the faults that reads find, and leaves the originSet
+// when it is closed.
 type trackedOrigin struct {
 	*origin.Origin
 	agent *Agent
 	store *originStore
 }
 
-// Read implements volume.Origin.
 func (o trackedOrigin) Read(ctx context.Context, g block.PGIndex, first block.Index, to []byte) error {
 	return o.reportFault(o.Origin.Read(ctx, g, first, to))
 }
@@ -143,7 +144,6 @@ func (a *Agent) reportOrigin(ctx context.Context, f *originStore, fault error) e
 	return err
 }
 
-// Close implements volume.Origin.
 func (o trackedOrigin) Close() {
 	o.Origin.Close()
 	all := &o.agent.origins
@@ -192,7 +192,7 @@ func (a *Agent) oldStoreHasOrigin(ctx context.Context, f *originStore) bool {
 	if a.connect(ctx, f) != nil {
 		return false
 	}
-	ctx, cancel := withTimeout(ctx, a.clock, oldStoreTimeout)
+	ctx, cancel := clock.WithTimeout(ctx, a.clock, oldStoreTimeout)
 	defer cancel()
 	found, err := objstore.First(ctx, *f.store.Load(), pack.Root(f.origin.Cluster, f.origin.Volume), "", 1)
 	return err == nil && len(found) > 0
@@ -247,7 +247,6 @@ func (a *Agent) mustFill(id block.VolumeID, address string) bool {
 	return v != nil && (*v).Lacks()
 }
 
-// String implements objstore.Store.
 func (f *originStore) String() string {
 	if s := f.store.Load(); s != nil {
 		return (*s).String()
@@ -255,20 +254,16 @@ func (f *originStore) String() string {
 	return f.origin.Store
 }
 
-// Get implements objstore.Store.
 func (f *originStore) Get(ctx context.Context, k objstore.Key, offset, length block.ByteCount) ([]byte, error) {
 	return (*f.store.Load()).Get(ctx, k, offset, length)
 }
 
-// List implements objstore.Store.
 func (f *originStore) List(ctx context.Context, prefix string, after objstore.Key) ([]objstore.Object, bool, error) {
 	return (*f.store.Load()).List(ctx, prefix, after)
 }
 
-// Put implements objstore.Store.
 func (f *originStore) Put(context.Context, objstore.Key, []byte) error { return errOriginReadOnly }
 
-// Delete implements objstore.Store.
 func (f *originStore) Delete(context.Context, objstore.Key) error { return errOriginReadOnly }
 
 var errOriginReadOnly = block.Errorf(block.Invalid, "the backup store that a volume was restored from is opened read-only")

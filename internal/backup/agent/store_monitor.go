@@ -14,6 +14,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
@@ -32,7 +33,8 @@ const (
 	monitorRetry    = 3 * time.Second
 	// failureThreshold is how long the upload of an open volume may fail before that is reported.
 	failureThreshold = 20 * time.Second
-	// pendingRounds is how many rounds of monitorInterval a detached volume counts as waiting after an attempt.
+	// pendingRounds is for how many rounds of monitorInterval after a failed upload a detached
+	// volume is still reported as waiting for the store.
 	pendingRounds = 30
 	// listPerVolume is the pause, per volume in the cluster, between a gateway's listings of all
 	// volumes. Every gateway makes them. With 4,096 volumes the pause is about 30 seconds.
@@ -179,7 +181,7 @@ func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string
 		blocked = cmp.Or(blocked, d.Gone())
 	}
 	if blocked == nil && p.Store != nil && suspect {
-		probing, cancel := withTimeout(ctx, a.clock, monitorInterval)
+		probing, cancel := clock.WithTimeout(ctx, a.clock, monitorInterval)
 		_, blocked = objstore.First(probing, p.Store, pack.Root(a.cfg.Cluster, block.VolumeID{}), "", 1)
 		if blocked != nil && probing.Err() != nil {
 			blocked = block.Errorf(block.Unavailable, "%s does not answer within %v", p.Store, monitorInterval)
@@ -209,7 +211,7 @@ func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string
 func (a *Agent) pendingDetached(ctx context.Context) []pendingVolume {
 	h := &a.health
 	if now := a.clock.Elapsed(); now >= h.pendingCacheUntil {
-		ctx, cancel := withTimeout(ctx, a.clock, metadataTimeout)
+		ctx, cancel := clock.WithTimeout(ctx, a.clock, metadataTimeout)
 		defer cancel()
 		all, err := a.cfg.Metadata.Volumes(ctx)
 		if err != nil {
@@ -280,7 +282,7 @@ func (a *Agent) reportTrouble(ctx context.Context, names []string, trouble error
 	}
 	t := metadata.BackupTrouble{Gateway: a.cfg.Gateway, Description: a.cfg.Description, Why: why, Volumes: names[:min(len(names), metadata.BackupTroubleNames)]}
 	t.More = len(names) - len(t.Volumes)
-	ctx, cancel := withTimeout(ctx, a.clock, metadataTimeout)
+	ctx, cancel := clock.WithTimeout(ctx, a.clock, metadataTimeout)
 	defer cancel()
 	if err := a.cfg.Metadata.NoteBackup(ctx, t); err != nil {
 		a.log.Debug("cannot report the state of the backup store", "err", err)

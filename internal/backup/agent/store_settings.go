@@ -8,6 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -26,12 +27,8 @@ type Settings interface {
 
 // settingText returns the value of a text setting, or "" if there is none.
 func settingText(all []metadata.SettingInForce, name string) string {
-	for _, s := range all {
-		if s.Name == name {
-			return s.Text
-		}
-	}
-	return ""
+	s, _ := sliceutil.Find(all, func(s metadata.SettingInForce) bool { return s.Name == name })
+	return s.Text
 }
 
 // NewPlan returns a function that reads the backup settings and opens their store. A store that cannot be
@@ -43,7 +40,7 @@ func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.Gatew
 	var store objstore.Store
 	begun := &mountCheck{m: m, gateway: gateway, fstab: "/etc/fstab"}
 	return func() (upload.Plan, error) {
-		ctx, cancel := withTimeout(context.Background(), c, metadataTimeout)
+		ctx, cancel := clock.WithTimeout(context.Background(), c, metadataTimeout)
 		defer cancel()
 		select {
 		case <-ctx.Done():

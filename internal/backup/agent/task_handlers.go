@@ -12,6 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/upload"
@@ -112,9 +113,9 @@ func (a *Agent) publishLast(ctx context.Context) {
 	if c, _ := a.state.get(); !c.Active || c.Address == "" || a.health.unusable() {
 		return
 	}
-	ctx, cancel := withTimeout(ctx, a.clock, finalPublishTimeout)
+	ctx, cancel := clock.WithTimeout(ctx, a.clock, finalPublishTimeout)
 	defer cancel()
-	asking, done := withTimeout(ctx, a.clock, time.Second)
+	asking, done := clock.WithTimeout(ctx, a.clock, time.Second)
 	c, err := a.records.Cluster(asking)
 	done()
 	if err != nil || c.Ownership != record.Owned || c.Revision <= c.Published {

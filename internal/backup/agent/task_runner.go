@@ -38,7 +38,7 @@ type taskRunner struct {
 	mu      sync.Mutex
 	volumes Volumes // nil while it takes no tasks
 	running []*runningTask
-	ended   []record.Outcome // that the leader has not heard of, the oldest first
+	ended   []record.Outcome // not yet reported to the leader, oldest first
 }
 
 type runningTask struct {
@@ -133,7 +133,7 @@ func (a *Agent) startTask(t record.Task, c record.Cluster) {
 	}
 	started := a.working.start(func(context.Context) {
 		o := record.Outcome{Task: t}
-		// Stale is no failure: the leader assigns the task again if it is still needed.
+		// A Stale error is not a failure: the leader assigns the task again if it is still needed.
 		if err := a.runTask(ctx, t, c, volumes); err != nil && ctx.Err() == nil && !errors.Is(err, block.Stale) {
 			o.Error, o.Unable = record.Text(withoutRequestDetails(err)), errors.As(err, new(unableError))
 			a.health.taskFailed(a.log, t, err)

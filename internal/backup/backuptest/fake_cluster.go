@@ -14,6 +14,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/metadata/standalone"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -79,9 +80,7 @@ func NewAt(t *testing.T, level uint32) *Cluster {
 
 func (c *Cluster) must(err error) {
 	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testutil.Must(c.t, err)
 }
 
 func (c *Cluster) lead(st *state.State) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -97,7 +98,7 @@ func (w writer) volume(ctx context.Context, x *record.Changed) error {
 	if err != nil {
 		return err
 	}
-	// Such a volume needs a record only if the store already has objects of it.
+	// A volume that has no backup to restore needs a record only if the store already has objects of it.
 	if r.Excluded || r.Erased || x.Record.State == record.Purged && (r.Empty || r.Size == 0) {
 		if found, err := objstore.First(ctx, w.store, pack.Root(at.Cluster, at.ID), "", 1); len(found) == 0 {
 			return err
@@ -269,9 +270,7 @@ func putAccess(ctx context.Context, at view.Volume, a *metadata.Access) error {
 		return nil
 	}
 	list := view.Access{Number: view.AccessNumber(a.Number), All: a.All}
-	for _, x := range a.Clients {
-		list.Clients = append(list.Clients, view.Allowed(x))
-	}
+	list.Clients = sliceutil.Map(a.Clients, func(x metadata.Allowed) view.Allowed { return view.Allowed(x) })
 	return at.SetAccess(ctx, list)
 }
 

@@ -40,7 +40,8 @@ type series struct {
 
 func records(v view.Volume) series { return series{v.Store, pack.Root(v.Cluster, v.ID) + "record/"} }
 
-// catalogs lie under the zero volume ID, which earlier releases skip as a volume without packs.
+// catalogs returns a cluster's catalogs. They are stored under the zero volume ID, which earlier
+// releases skip as a volume without packs.
 func catalogs(s objstore.Store, cluster block.ClusterID) series {
 	return series{s, pack.Root(cluster, block.VolumeID{}) + "catalog/"}
 }

@@ -137,7 +137,7 @@ func (c *Checker) inspectUntilDecided(ctx context.Context, s objstore.Store, id 
 		if len(confirmed) > 0 || len(pending) == 0 { // one full upload repairs all faults
 			return x, nil
 		}
-		if err := w.pause(ctx); err != nil {
+		if err := clock.Wait(ctx, c.clock, w.nextPause()); err != nil {
 			return nil, err
 		}
 	}
@@ -197,7 +197,7 @@ func (c *Checker) confirmMissing(ctx context.Context, s objstore.Store, r record
 		if absent = pending; len(absent) == 0 {
 			return block.Errorf(block.Unavailable, "some backup objects were temporarily unreadable, so the backup's data must be verified again")
 		}
-		if err := w.pause(ctx); err != nil {
+		if err := clock.Wait(ctx, c.clock, w.nextPause()); err != nil {
 			return err
 		}
 	}
@@ -271,10 +271,7 @@ func (w *faultTracker) confirm(ctx context.Context, s objstore.Store, faults []v
 	return confirmed, pending, nil
 }
 
-func (w *faultTracker) pause(ctx context.Context) error {
+func (w *faultTracker) nextPause() time.Duration {
 	w.wait = min(max(2*w.wait, firstPause), lastPause)
-	if !clock.Sleep(ctx, w.clock, w.wait) {
-		return ctx.Err()
-	}
-	return nil
+	return w.wait
 }

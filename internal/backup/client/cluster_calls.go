@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"slices"
 
 	pb "github.com/sextantdisk/sextant/internal/backup/backuppb"
 	"github.com/sextantdisk/sextant/internal/backup/record"
@@ -84,7 +83,6 @@ func (c *Client) Publication(ctx context.Context) (record.Publication, error) {
 			return metadata.SettingText{Name: s.GetName(), Value: s.GetValue()}
 		}),
 	}
-	p.Changed = slices.Grow(p.Changed, len(reply.GetChanged()))
 	for _, x := range reply.GetChanged() {
 		r := record.FromPB(x.GetRecord(), cluster.Generation)
 		v := metadata.Volume{ID: r.Volume, Name: r.Name, Deleting: true}

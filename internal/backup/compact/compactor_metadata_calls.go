@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -66,9 +67,7 @@ func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 	if c.Spare && a.SpareKeep != nil {
 		policy = a.SpareKeep()
 	}
-	if policy == (retention.Policy{}) {
-		policy = retention.DefaultPolicy
-	}
+	policy = cmp.Or(policy, retention.DefaultPolicy)
 	hold := !c.Adopted && !mutant.On(mutant.ExpireBeforePinsRebuilt)
 	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Hold: hold}, nil
 }

@@ -177,8 +177,8 @@ func (g *Gate) await(ctx context.Context, s objstore.Store, c record.Cluster, ok
 		case waited >= record.LostAfter:
 			return nil, block.Errorf(block.NotFound, "a token is missing")
 		}
-		if !clock.Sleep(ctx, g.clock, relistEvery) {
-			return nil, ctx.Err()
+		if err := clock.Wait(ctx, g.clock, relistEvery); err != nil {
+			return nil, err
 		}
 		now, err := g.records.Cluster(ctx)
 		if err != nil {

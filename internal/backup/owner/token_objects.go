@@ -34,16 +34,10 @@ func tokenKey(cluster block.ClusterID, t record.Token) objstore.Key {
 func parseToken(cluster block.ClusterID, k objstore.Key) (t record.Token, ok bool) {
 	number, random, _ := strings.Cut(strings.TrimPrefix(string(k), tokenPrefix(cluster)), "-")
 	n, err := strconv.ParseUint(number, 16, 64)
-	if err != nil {
-		return t, false
-	}
-	b, err := hex.DecodeString(random)
-	if err != nil {
-		return t, false
-	}
+	b, _ := hex.DecodeString(random) // the comparison below rejects a malformed one
 	t.Number = record.TokenNumber(^n)
 	copy(t.Random[:], b)
-	return t, t.Number != 0 && tokenKey(cluster, t) == k
+	return t, err == nil && t.Number != 0 && tokenKey(cluster, t) == k
 }
 
 // Tokens returns a cluster's newest tokens in a store, the newest first. It ignores other files.

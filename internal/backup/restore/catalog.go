@@ -10,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -116,11 +117,11 @@ func (c *Client) inCatalog(ctx context.Context, name string) (b Backup, found bo
 	if listed.Catalog == nil || listed.damage != nil {
 		return b, false, err
 	}
-	i := slices.IndexFunc(listed.Volumes, func(e catalog.Entry) bool { return e.Name == name && !e.Deleted })
-	if i < 0 {
+	e, found := sliceutil.Find(listed.Volumes, func(e catalog.Entry) bool { return e.Name == name && !e.Deleted })
+	if !found {
 		return b, false, nil
 	}
-	at := view.Volume{Store: c.Store, Cluster: clusters[0], ID: block.VolumeID(listed.Volumes[i].ID)}
+	at := view.Volume{Store: c.Store, Cluster: clusters[0], ID: block.VolumeID(e.ID)}
 	return Backup{At: at, Name: name, Deleted: c.Meta != nil, current: true}, true, nil
 }
 

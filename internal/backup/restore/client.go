@@ -8,8 +8,11 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -109,31 +112,9 @@ func (c *Client) newID() (id block.VolumeID) {
 	return id
 }
 
-// sleep waits for d, or until ctx ends.
-func (c *Client) sleep(ctx context.Context, d time.Duration) error {
-	t := c.Clock.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C():
-		return nil
-	}
-}
-
-// withTimeout is context.WithTimeout on the client's clock.
-func (c *Client) withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	go func() {
-		_ = c.sleep(ctx, d) // either way the context ends
-		cancel()
-	}()
-	return ctx, cancel
-}
-
 // cleanupContext returns a context for undoing the work of a command whose own context may have ended.
 func (c *Client) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return c.withTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	return clock.WithTimeout(context.WithoutCancel(ctx), c.Clock, cleanupTimeout)
 }
 
 // isOwnStore reports whether the store is the cluster's backup store, which all gateways can read.
@@ -142,11 +123,6 @@ func (c *Client) isOwnStore(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	all, err := c.Meta.Settings(ctx)
-	for _, x := range all {
-		if x.Name == setting.Backup.Name {
-			at, parseErr := objstore.ParseAddress(x.Text)
-			return x.Text == c.Store.String() || parseErr == nil && at.String() == c.Store.String(), nil
-		}
-	}
-	return false, err
+	x, found := sliceutil.Find(all, func(x metadata.SettingInForce) bool { return x.Name == setting.Backup.Name })
+	return found && owner.Uses(record.Cluster{Address: x.Text}, c.Store), err
 }

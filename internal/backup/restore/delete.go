@@ -47,11 +47,11 @@ func (c *Client) Delete(ctx context.Context, nameOrID string, force bool) (Delet
 
 // checkUnforced refuses the backup of a volume that exists, can be undeleted, or is another cluster's.
 func (c *Client) checkUnforced(ctx context.Context, b Backup) error {
-	info, err := c.Meta.ClusterInfo(ctx)
+	own, err := c.ownCluster(ctx)
 	if err != nil {
 		return err
 	}
-	if b.At.Cluster != info.Cluster {
+	if b.At.Cluster != own {
 		return block.Errorf(block.Held, "volume %s (%v) belongs to another cluster, %v: add --force to delete its backup anyway", b.Name, b.At.ID, b.At.Cluster)
 	}
 	switch v, known, err := c.clusterVolume(ctx, b.At.ID); {

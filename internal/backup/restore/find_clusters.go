@@ -10,7 +10,9 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/timeparse"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -56,9 +58,7 @@ func (c *Client) surveyCluster(ctx context.Context, cluster block.ClusterID) (*s
 		if packs[i] || v.Entry != nil || v.Record != nil || v.recordErr != nil {
 			s.volumes, s.recordErrs[v.ID] = append(s.volumes, v.Volume), v.recordErr
 		}
-		if v.Last.After(s.last) {
-			s.last = v.Last
-		}
+		s.last = timeutil.Max(s.last, v.Last)
 	}
 	return s, nil
 }
@@ -113,20 +113,15 @@ func (c *Client) chooseCluster(ctx context.Context, want string, lost bool) (*su
 	if slices.ContainsFunc(all, func(s *survey) bool { return s.hasPacks }) {
 		all = slices.DeleteFunc(all, func(s *survey) bool { return !s.hasPacks })
 	}
-	var shown []string
 	switch {
 	case len(all) == 1:
 		return all[0], nil
 	case len(all) > 1:
 		slices.SortStableFunc(all, func(a, b *survey) int { return b.last.Compare(a.last) })
-		for _, s := range all {
-			shown = append(shown, s.String())
-		}
+		shown := sliceutil.Map(all, (*survey).String)
 		return nil, usagef("%s has backups of several clusters. Choose one with --cluster: %s", c.Store, strings.Join(shown, "; "))
 	case want != "" && len(clusters) > 0:
-		for _, id := range clusters {
-			shown = append(shown, id.String())
-		}
+		shown := sliceutil.Map(clusters, block.ClusterID.String)
 		return nil, usagef("%s has no backup of cluster %s; it has %s", c.Store, want, strings.Join(shown, ", "))
 	}
 	return nil, block.Errorf(block.NotFound, "%s has no backup of any volume", c.Store)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -95,7 +96,7 @@ func (c *Client) storeNewPoint(ctx context.Context, v metadata.Volume, b Backup)
 		if b, err = c.Open(ctx, b); err == nil {
 			p, err = c.exact(b, taken.Moment, taken.Time, 0)
 		}
-		if !errors.Is(err, block.NotFound) || c.Clock.Elapsed()-began > backupStartTimeout || c.sleep(ctx, pollInterval) != nil {
+		if !errors.Is(err, block.NotFound) || c.Clock.Elapsed()-began > backupStartTimeout || !clock.Sleep(ctx, c.Clock, pollInterval) {
 			return p, err
 		}
 	}
@@ -108,7 +109,7 @@ func (c *Client) takePoint(ctx context.Context, v metadata.Volume) (n metadata.S
 	defer notice.Wait()
 	defer stop()
 	notice.Go(func() {
-		if c.sleep(waiting, backupStartTimeout) != nil {
+		if clock.Wait(waiting, c.Clock, backupStartTimeout) != nil {
 			return
 		}
 		where := "'sextant status'"
@@ -136,7 +137,7 @@ func (c *Client) takePoint(ctx context.Context, v metadata.Volume) (n metadata.S
 func (c *Client) retryUntilStarted(ctx context.Context, request func() error) error {
 	for began := c.Clock.Elapsed(); ; {
 		err := request()
-		if !errors.Is(err, block.Invalid) || c.Clock.Elapsed()-began > backupStartTimeout || c.sleep(ctx, pollInterval) != nil {
+		if !errors.Is(err, block.Invalid) || c.Clock.Elapsed()-began > backupStartTimeout || !clock.Sleep(ctx, c.Clock, pollInterval) {
 			return err
 		}
 	}

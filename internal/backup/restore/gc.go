@@ -127,8 +127,7 @@ func (c *Client) expiryOf(ctx context.Context, b Backup, deleted bool, policy re
 	}
 	a := Expiry{Volume: b.Name, ID: b.At.ID, Bytes: b.History.Size(), Deleted: deleted}
 	if bytes, since := b.History.Condemned(); bytes > 0 {
-		until := since.Add(upload.StaysFor)
-		a.PendingDeletion, a.DeleteAt = bytes, &until
+		a.PendingDeletion, a.DeleteAt = bytes, new(since.Add(upload.StaysFor))
 	}
 	names, err := b.At.Names(ctx)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -85,11 +86,7 @@ func (f Failures) Error() string {
 
 // Unwrap returns the error of each volume.
 func (f Failures) Unwrap() []error {
-	all := make([]error, len(f))
-	for i, x := range f {
-		all[i] = x.Err
-	}
-	return all
+	return sliceutil.Map(f, func(x Failure) error { return x.Err })
 }
 
 func describe(name string, id block.VolumeID) string {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
@@ -76,7 +77,7 @@ func (c *Client) RestoreCluster(ctx context.Context, o ClusterOptions) ([]Cluste
 func summarize(results []ClusterVolume) error {
 	var errs []error
 	count := func(kind block.Kind, format string, text func(ClusterVolume) string) {
-		if n := len(slices.DeleteFunc(slices.Clone(results), func(v ClusterVolume) bool { return text(v) == "" })); n > 0 {
+		if n := sliceutil.Count(results, func(v ClusterVolume) bool { return text(v) != "" }); n > 0 {
 			errs = append(errs, block.Errorf(kind, format, n, block.Counted(len(results), "volume")))
 		}
 	}
@@ -329,8 +330,7 @@ func (r *clusterRestore) point(ctx context.Context, v *catalog.Volume, j *Cluste
 		j.Lost, err = lacksCatalogHead(v.Entry, p)
 	}
 	if err == nil {
-		at := p.Time()
-		j.At = &at
+		j.At = new(p.Time())
 	}
 	return p, err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -112,7 +113,7 @@ func (c *Client) whenDetached(ctx context.Context, name string, request func() e
 		if !errors.Is(err, block.Held) {
 			return err
 		}
-		if c.Clock.Elapsed()-began >= detachTimeout || c.sleep(ctx, detachTimeout/10) != nil {
+		if c.Clock.Elapsed()-began >= detachTimeout || !clock.Sleep(ctx, c.Clock, detachTimeout/10) {
 			return block.Errorf(block.Held, "volume %s is in use: detach its clients first", name)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/timeparse"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -44,8 +45,8 @@ func (v *Verified) Err() error {
 		text := fmt.Sprintf("%s of the backup of volume %s cannot be read", block.Counted(len(v.Faults), "object"), v.Name)
 		var first time.Time
 		for _, f := range v.Faults {
-			if t := f.First.Taken(); f.First.Number > 0 && (first.IsZero() || t.Before(first)) {
-				first = t
+			if f.First.Number > 0 {
+				first = timeutil.MinNonZero(first, f.First.Taken())
 			}
 		}
 		if !first.IsZero() {

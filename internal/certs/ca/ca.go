@@ -21,6 +21,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 )
 
 const (
@@ -168,10 +169,7 @@ func setHosts(c *x509.Certificate, hosts []string) {
 // revocation list there, because the directory will be copied to its machine, where an old list
 // could overwrite a newer one.
 func (a *Authority) sign(r *ledger, dir string, who certs.Name, c *x509.Certificate, key any) (Info, error) {
-	c.NotBefore, c.NotAfter = a.now.Add(-clockSkew), a.now.AddDate(certYears, 0, 0)
-	if c.NotAfter.After(a.cert.NotAfter) {
-		c.NotAfter = a.cert.NotAfter
-	}
+	c.NotBefore, c.NotAfter = a.now.Add(-clockSkew), timeutil.Min(a.now.AddDate(certYears, 0, 0), a.cert.NotAfter)
 	c.KeyUsage = x509.KeyUsageDigitalSignature
 	der, err := x509.CreateCertificate(rand.Reader, c, a.cert, key, a.key)
 	if err != nil {

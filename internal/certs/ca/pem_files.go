@@ -12,6 +12,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
 // keyKind is the PEM block type of a private key.
@@ -143,13 +144,10 @@ func Read(path string) ([]Info, error) {
 	if err != nil {
 		return nil, err
 	}
-	infos := []Info{infoOf(path, all[0])}
-	if all[0].IsCA { // otherwise the rest of the file is the chain to its CA
-		for _, c := range all[1:] {
-			infos = append(infos, infoOf(path, c))
-		}
+	if !all[0].IsCA {
+		all = all[:1] // the rest of the file is the chain to its CA
 	}
-	return infos, nil
+	return sliceutil.Map(all, func(c *x509.Certificate) Info { return infoOf(path, c) }), nil
 }
 
 // certificateIn returns the path of the main certificate in dir: a server's, a client's, or else

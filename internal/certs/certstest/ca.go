@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // CA signs certificates.
@@ -84,21 +85,15 @@ func (ca *CA) sign(c *x509.Certificate) (*x509.Certificate, crypto.Signer) {
 		c.NotBefore, c.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(90*24*time.Hour)
 	}
 	key, err := ca.Key()
-	if err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
 	parent, signer := ca.cert, ca.key
 	if parent == nil {
 		parent, signer = c, key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, parent, key.Public(), signer)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
 	result, err := x509.ParseCertificate(der)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
 	return result, key
 }
 
@@ -134,12 +129,8 @@ func (ca *CA) write(dir, who string, c *x509.Certificate, changes []Change) *x50
 	}
 	result, key := ca.sign(c)
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
+	testutil.Must(ca.t, os.MkdirAll(dir, 0o700))
 	chain := [][]byte{result.Raw}
 	root := ca
 	for ; root.parent != nil; root = root.parent {
@@ -158,9 +149,7 @@ func (ca *CA) Gateway() (f *certs.Folder, dir string) {
 	dir = ca.t.TempDir()
 	ca.Server(dir)
 	f, err := certs.Open(dir, true)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
 	return f, dir
 }
 
@@ -170,9 +159,7 @@ func (ca *CA) Peer(who certs.Name, mode certs.Mode, changes ...Change) *certs.Pe
 	dir := ca.t.TempDir()
 	ca.Member(dir, who, changes...)
 	p, err := certs.OpenPeers(dir, mode)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
 	return p
 }
 
@@ -192,9 +179,7 @@ func (ca *CA) ClientConfig(changes ...Change) (*tls.Config, *x509.Certificate) {
 	dir := ca.t.TempDir()
 	cert := ca.Client(dir, changes...)
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "client-cert.pem"), filepath.Join(dir, "client-key.pem"))
-	if err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
 	return &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true}, cert
 }
 
@@ -210,9 +195,7 @@ func (ca *CA) Revoke(dir string, revoked ...*x509.Certificate) {
 			x509.RevocationListEntry{SerialNumber: c.SerialNumber, RevocationTime: time.Now()})
 	}
 	der, err := x509.CreateRevocationList(rand.Reader, list, ca.cert, ca.key)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, err)
 	ca.put(filepath.Join(dir, certs.RevokedFile), "X509 CRL", der)
 }
 
@@ -222,7 +205,5 @@ func (ca *CA) put(path, kind string, parts ...[]byte) {
 	for _, der := range parts {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})...)
 	}
-	if err := os.WriteFile(path, text, 0o600); err != nil {
-		ca.t.Fatal(err)
-	}
+	testutil.Must(ca.t, os.WriteFile(path, text, 0o600))
 }

@@ -6,7 +6,7 @@
 //   - Any subset of the unsynced sectors may survive, regardless of write order, so batches can be
 //     torn.
 //   - Sync makes nothing durable beyond the file's durable length, which only SyncMeta updates
-//     (trap T18).
+//     (see File.Sync in package vfs).
 //   - Creations, renames and removals since the last SyncDir may be lost, newest first.
 //   - A Direct file rejects unaligned memory, offsets and lengths.
 //

@@ -48,14 +48,6 @@ func New(capacity block.ByteCount) *FS {
 	return f
 }
 
-// SetCapacity changes the disk's capacity. If the existing files exceed it, they are kept but
-// cannot grow.
-func (f *FS) SetCapacity(capacity block.ByteCount) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.mu.capacity = capacity
-}
-
 // resizeLocked sets a file's length if there is room.
 func (f *FS) resizeLocked(n *inode, size int) error {
 	grow := size - n.data.size

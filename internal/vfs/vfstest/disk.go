@@ -56,16 +56,14 @@ func (d onExt4) at(name string) string { return filepath.Join(d.root, name) }
 func (d onExt4) OpenFile(name string, mode vfs.Mode) (vfs.File, error) {
 	return vfs.OS().OpenFile(d.at(name), mode)
 }
-func (d onExt4) Rename(from, to string) error      { return vfs.OS().Rename(d.at(from), d.at(to)) }
-func (d onExt4) Remove(name string) error          { return vfs.OS().Remove(d.at(name)) }
-func (d onExt4) List(dir string) ([]string, error) { return vfs.OS().List(d.at(dir)) }
-func (d onExt4) MkdirAll(dir string) error         { return vfs.OS().MkdirAll(d.at(dir)) }
-func (d onExt4) SyncDir(dir string) error          { return vfs.OS().SyncDir(d.at(dir)) }
-func (d onExt4) Stat(name string) (block.ByteCount, error) {
-	return vfs.OS().Stat(d.at(name))
-}
-func (d onExt4) Lock(name string) (io.Closer, error) { return vfs.OS().Lock(d.at(name)) }
-func (d onExt4) Space(dir string) (vfs.Space, error) { return vfs.OS().Space(d.at(dir)) }
+func (d onExt4) Rename(from, to string) error              { return vfs.OS().Rename(d.at(from), d.at(to)) }
+func (d onExt4) Remove(name string) error                  { return vfs.OS().Remove(d.at(name)) }
+func (d onExt4) List(dir string) ([]string, error)         { return vfs.OS().List(d.at(dir)) }
+func (d onExt4) MkdirAll(dir string) error                 { return vfs.OS().MkdirAll(d.at(dir)) }
+func (d onExt4) SyncDir(dir string) error                  { return vfs.OS().SyncDir(d.at(dir)) }
+func (d onExt4) Stat(name string) (block.ByteCount, error) { return vfs.OS().Stat(d.at(name)) }
+func (d onExt4) Lock(name string) (io.Closer, error)       { return vfs.OS().Lock(d.at(name)) }
+func (d onExt4) Space(dir string) (vfs.Space, error)       { return vfs.OS().Space(d.at(dir)) }
 
 func (d onExt4) CrashClone(*rand.Rand, float64) Disk {
 	for tries := 1; ; tries++ {

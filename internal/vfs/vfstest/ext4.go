@@ -22,25 +22,16 @@ const sharedSize = 4 * block.GiB
 func Each(t *testing.T, run func(t *testing.T, fs vfs.FS, dir string)) {
 	t.Run("memfs", func(t *testing.T) {
 		fs := memfs.New(0)
-		if err := fs.MkdirAll("/dir"); err != nil {
-			t.Fatal(err)
-		}
+		testutil.Must(t, fs.MkdirAll("/dir"))
 		run(t, fs, "/dir")
 	})
 	if testutil.System {
-		t.Run("ext4", func(t *testing.T) { run(t, vfs.OS(), SharedExt4(t)) })
+		t.Run("ext4", func(t *testing.T) {
+			root, err := shared()
+			testutil.Must(t, err)
+			run(t, vfs.OS(), tempDir(t, root))
+		})
 	}
-}
-
-// SharedExt4 returns an empty directory on the test process's shared ext4 file system. The
-// directory is removed when the test ends.
-func SharedExt4(t testing.TB) string {
-	t.Helper()
-	root, err := shared()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tempDir(t, root)
 }
 
 // Ext4 returns an empty directory on a private ext4 file system of the given size, which must be at
@@ -48,18 +39,14 @@ func SharedExt4(t testing.TB) string {
 func Ext4(t testing.TB, size block.ByteCount) string {
 	t.Helper()
 	root, err := mount(size)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.Must(t, err)
 	return tempDir(t, root)
 }
 
 func tempDir(t testing.TB, root string) string {
 	t.Helper()
-	dir, err := os.MkdirTemp(root, "test-") //nolint:usetesting // a folder on that disk
-	if err != nil {
-		t.Fatal(err)
-	}
+	dir, err := os.MkdirTemp(root, "test-") //nolint:usetesting // t.TempDir would be on another file system
+	testutil.Must(t, err)
 	t.Cleanup(func() {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Error(err)

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/sextantdisk/sextant/internal/vfs"
 )
 
 const (
@@ -33,12 +35,12 @@ type directory struct {
 func openDirectory(path string) (*directory, error) {
 	d := &directory{path: path}
 	var st unix.Stat_t
-	err := uninterrupted(func() (err error) {
+	err := vfs.RetryEINTR(func() (err error) {
 		d.fd, err = unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 		return err
 	})
 	if err == nil {
-		if err = uninterrupted(func() error { return unix.Fstat(d.fd, &st) }); err != nil {
+		if err = vfs.RetryEINTR(func() error { return unix.Fstat(d.fd, &st) }); err != nil {
 			d.close()
 		}
 	}
@@ -51,18 +53,9 @@ func openDirectory(path string) (*directory, error) {
 
 func (d *directory) close() { _ = unix.Close(d.fd) }
 
-// uninterrupted repeats a system call that a signal interrupted, as happens on network mounts.
-func uninterrupted(call func() error) error {
-	for {
-		if err := call(); !errors.Is(err, unix.EINTR) {
-			return err
-		}
-	}
-}
-
 func (d *directory) open(name string, flags int) (*os.File, error) {
 	var fd int
-	err := uninterrupted(func() (err error) {
+	err := vfs.RetryEINTR(func() (err error) {
 		fd, err = unix.Openat(d.fd, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC, filePerm)
 		return err
 	})
@@ -102,7 +95,7 @@ func (d *directory) writeFile(name string, data []byte) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	err = uninterrupted(func() error { return unix.Linkat(d.fd, temp, d.fd, name, 0) })
+	err = vfs.RetryEINTR(func() error { return unix.Linkat(d.fd, temp, d.fd, name, 0) })
 	if errors.Is(err, unix.EPERM) || errors.Is(err, errors.ErrUnsupported) { // the file system has no hard links
 		return d.rename(temp, name)
 	}
@@ -112,23 +105,23 @@ func (d *directory) writeFile(name string, data []byte) error {
 // rename fails with fs.ErrExist if the new name is taken. That check is atomic only where the
 // file system supports it.
 func (d *directory) rename(from, to string) error {
-	err := uninterrupted(func() error { return unix.Renameat2(d.fd, from, d.fd, to, unix.RENAME_NOREPLACE) })
+	err := vfs.RetryEINTR(func() error { return unix.Renameat2(d.fd, from, d.fd, to, unix.RENAME_NOREPLACE) })
 	if !errors.Is(err, unix.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
 		return err
 	}
 	if unix.Fstatat(d.fd, to, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW) == nil {
 		return fs.ErrExist
 	}
-	return uninterrupted(func() error { return unix.Renameat(d.fd, from, d.fd, to) })
+	return vfs.RetryEINTR(func() error { return unix.Renameat(d.fd, from, d.fd, to) })
 }
 
 // mkdir creates a subdirectory. It fails with fs.ErrExist if the name is taken.
 func (d *directory) mkdir(name string) error {
 	if !d.needsChown {
-		return uninterrupted(func() error { return unix.Mkdirat(d.fd, name, dirPerm) })
+		return vfs.RetryEINTR(func() error { return unix.Mkdirat(d.fd, name, dirPerm) })
 	}
 	temp := tempPrefix + rand.Text()
-	if err := uninterrupted(func() error { return unix.Mkdirat(d.fd, temp, dirPerm) }); err != nil {
+	if err := vfs.RetryEINTR(func() error { return unix.Mkdirat(d.fd, temp, dirPerm) }); err != nil {
 		return err
 	}
 	defer func() { _ = unix.Unlinkat(d.fd, temp, unix.AT_REMOVEDIR) }()

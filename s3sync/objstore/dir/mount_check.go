@@ -39,7 +39,7 @@ func (s *Store) Expect(top string, there bool) {
 // Error kind: Unavailable.
 func (s *Store) Gone() (err error) {
 	s.seen.Range(func(top, _ any) bool {
-		err = s.checkPresent(top.(string)) //nolint:forcetypeassert // there are no others
+		err = s.checkPresent(top.(string)) //nolint:forcetypeassert // all keys are strings
 		return err == nil
 	})
 	return err
