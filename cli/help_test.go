@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode"
 
 	"github.com/sextantdisk/sextant/cli"
 )
@@ -125,6 +126,9 @@ func TestManualPageShowsEachCommand(t *testing.T) {
 	text := strings.ReplaceAll(page.String(), `\-`, "-")
 	if !strings.HasPrefix(text, ".nh\n.TH sextant 8\n") {
 		t.Errorf("the page starts with %.40q", text)
+	}
+	if i := strings.IndexFunc(text, func(r rune) bool { return r > unicode.MaxASCII }); i >= 0 {
+		t.Errorf("groff garbles text that is not ASCII: %.40q", text[i:])
 	}
 	for command, flags := range contract {
 		if c := "\nsextant " + command; flags != nil && !strings.Contains(text, c+"\n") && !strings.Contains(text, c+" ") {

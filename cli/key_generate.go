@@ -29,7 +29,7 @@ func keyCommand() *cli.Command {
 		Subcommands: []*cli.Command{{
 			Name: "make", Usage: "generate a key pair",
 			Description: describe(`
-				Writes the private key to a new file, and prints the public key (age1…). Pass the public key to
+				Writes the private key to a new file, and prints the public key (age1...). Pass the public key to
 				"sextant volume create --encrypt", and the file to the gateway's --volume-keys.
 
 				If you lose all keys of a volume, its data and its backup cannot be decrypted.`,

@@ -89,11 +89,15 @@ func printCheckResult(c *cli.Context, st *metadata.Status, err error) error {
 	if st == nil || err != nil && c.String("output") != "json" {
 		return err
 	}
-	return errors.Join(err, printResult(c, toStatusJSON(*st), func(w *tabwriter.Writer) { printRow(w, okLine(st.Problems)) }))
+	return errors.Join(err, printResult(c, toStatusJSON(*st), func(w *tabwriter.Writer) { printRow(w, okLine(st)) }))
 }
 
 // okLine returns the line that --check prints when no problem needs attention.
-func okLine(rest []metadata.Problem) string {
+func okLine(st *metadata.Status) string {
+	rest := st.Problems
+	if len(st.Nodes) == 0 {
+		return healthyLine + ", but the cluster has no nodes"
+	}
 	if len(rest) == 0 {
 		return healthyLine
 	}

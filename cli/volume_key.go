@@ -39,7 +39,7 @@ type holderJSON struct {
 // holdersHelp describes the kinds of key holder in --help.
 const holdersHelp = `HOLDER is one of:
 
-	- age1…, a public key from "sextant key make".
+	- age1..., a public key from "sextant key make".
 	- passphrase, which is prompted for or read from --passphrase-file.
 	- vault:MOUNT/KEY, a key in Vault's transit engine. Set VAULT_ADDR, and if needed VAULT_CACERT,
 	VAULT_NAMESPACE and VAULT_TOKEN_FILE.

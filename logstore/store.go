@@ -86,7 +86,7 @@ func (s *Store) fail(err error) {
 		s.mu.Unlock()
 		return
 	}
-	err = block.Wrap(block.Unavailable, err, "the log of disk %v in %s has failed and accepts no more writes; replace its segments", s.disk, s.dir)
+	err = block.Wrap(block.Unavailable, err, "the log in %s accepts no more writes", s.dir)
 	s.mu.failed = err
 	for _, t := range s.mu.queue {
 		s.hot.finishLocked(t, err)

@@ -15,6 +15,7 @@ const (
 	ProblemNodeDrained     ProblemCode = "node-drained"
 	ProblemNodeNoAddress   ProblemCode = "node-no-address"
 	ProblemNodeStarting    ProblemCode = "node-starting"
+	ProblemNoNodes         ProblemCode = "no-nodes"
 	ProblemZoneDown        ProblemCode = "zone-down"
 	ProblemDiskFailed      ProblemCode = "disk-failed"
 	ProblemDiskFilling     ProblemCode = "disk-filling"

@@ -86,14 +86,13 @@ func (d *disk) warnOfFileLimit() {
 // failed returns the error that the disk failed with, or nil.
 func (d *disk) failed() error {
 	if p := d.failure.Load(); p != nil {
-		return *p
+		return block.Wrap(block.Unavailable, *p, "the disk of node %s, %s, has failed", d.id.Node, d.cfg.Dir)
 	}
 	return nil
 }
 
 // fail marks the disk as failed.
 func (d *disk) fail(err error) {
-	err = block.Wrap(block.Unavailable, err, "the disk of node %s, %s, has failed", d.id.Node, d.cfg.Dir)
 	if !d.failure.CompareAndSwap(nil, &err) {
 		return
 	}

@@ -61,6 +61,10 @@ func TestS3FailedDiskRefusesRequests(t *testing.T) {
 	if r := d.Report(); len(r.Segments) != 1 || r.Segments[0].State != "disk-failed" {
 		t.Errorf("report %+v", r)
 	}
+	// Status says that the disk has failed, and what to do. The report must add only the cause.
+	if why := d.Report().Failed; !strings.HasSuffix(why, "input/output error") || strings.Contains(why, "failed") || strings.Contains(why, "replace") {
+		t.Errorf("the reported cause is %q", why)
+	}
 }
 
 // TestS3HungFlushFailsTheDisk checks that a flush that never returns counts as a failure, not

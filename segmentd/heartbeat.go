@@ -175,8 +175,8 @@ func (s *Server) Report() Report {
 	} else {
 		r.Capacity = s.disk.capacity()
 	}
-	if err := s.Failed(); err != nil {
-		r.Failed = err.Error()
+	if cause := s.disk.failure.Load(); cause != nil {
+		r.Failed = (*cause).Error() // status adds which node and disk have failed
 	}
 	r.Comparing = s.segments.comparing()
 	for _, h := range s.segments.all() {

@@ -42,7 +42,7 @@ type descriptors struct {
 func (c *descriptors) list() (all []ListedCopy, err error) {
 	s := c.s
 	if s.disk.store == nil {
-		return nil, block.Errorf(block.Unavailable, "the disk of node %s has failed: %v", s.id.Node, s.Failed())
+		return nil, block.Wrap(block.Unavailable, s.Failed(), "cannot list the segments")
 	}
 	for _, h := range s.segments.all() {
 		h.mu.Lock()

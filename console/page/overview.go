@@ -94,14 +94,14 @@ func (k *view) verdict() verdict {
 		return verdict{critical, "Action needed now", "Data is at risk, or requests are failing or waiting." + tolerance}
 	case worst == critical:
 		return verdict{warning, "Action needed", "Reads and writes are working." + tolerance}
+	case len(k.Status.Nodes) == 0 && len(k.Status.Problems) == 0:
+		return verdict{working, "Ready for its first nodes", "The metadata service is running. Nothing is stored yet."}
 	case worst == warning && aside:
 		return verdict{warning, "Healthy, with warnings", "Neither copies nor clients are affected." + tolerance}
 	case worst == warning:
 		return verdict{warning, "Degraded", "Reads and writes are working." + tolerance}
 	case worst == working:
 		return verdict{working, "Planned work in progress", "Reads and writes are working." + tolerance}
-	case len(k.Status.Nodes) == 0:
-		return verdict{working, "Ready for its first nodes", "The metadata service is running. Nothing is stored yet."}
 	}
 	return verdict{healthy, "Healthy", "Every copy is complete, and all nodes and metadata members are up." + tolerance}
 }

@@ -15,6 +15,10 @@ const restoreKey = "restore its access to the key; it needs no restart, and chec
 // warnings fail no health check, so they cannot hold up a rolling restart that waits for a healthy
 // cluster (L7). Warnings is a pure function.
 func Warnings(st metadata.Status) (all []metadata.Problem) {
+	if len(st.Nodes) == 0 {
+		all = append(all, harmless(metadata.NewProblem(metadata.ProblemNoNodes, metadata.SubjectCluster, "has no nodes, so it cannot store data yet",
+			"start a segment daemon for each disk, by default two in each of three zones: `sextant segment`")))
+	}
 	for _, g := range st.Gateways {
 		add := func(code metadata.ProblemCode, what, advice string) {
 			all = append(all, gatewayProblem(code, g.ID, what, advice))

@@ -39,10 +39,10 @@ func lostNode(st metadata.Status, n metadata.Node) metadata.Problem {
 			"to finish, run: "+removeCommand(n.ID)+"; if it returns before that, it rejoins as an empty node")
 	}
 	what := "was declared lost: its copies are being rebuilt on other nodes"
-	advice := "no action needed; if the node returns, it rejoins; to undo this, run: `sextant node activate " + string(n.ID) + "`"
-	var rebuild metadata.Rebuild
+	undo := "; if the node returns, it rejoins; to undo this, run: `sextant node activate " + string(n.ID) + "`"
+	advice, rebuild := "check again in a few seconds: the metadata service is still looking for nodes to take them"+undo, metadata.Rebuild{}
 	if r := repairOf(st, n.ID); r != nil && !r.Kept { // an entry with Kept was made before the operator declared the node lost
-		what, advice, rebuild.Obstacle = what+", "+moveProgress(r), cmp.Or(r.Why, advice), r.Obstacle
+		what, advice, rebuild.Obstacle = what+", "+moveProgress(r), cmp.Or(r.Why, "no action needed"+undo), r.Obstacle
 	}
 	p := nodeProblem(metadata.ProblemNodeLost, n.ID, what, advice)
 	p.Rebuild = rebuild

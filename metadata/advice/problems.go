@@ -25,11 +25,10 @@ func Problems(st metadata.Status, newlyElected bool) []metadata.Problem {
 
 func problems(st metadata.Status, newlyElected bool) []metadata.Problem {
 	var all []metadata.Problem
-	if !newlyElected {
-		all = append(all, downZonesAndNodes(st)...)
-	}
 	if newlyElected {
-		all = append(all, newLeader(st.Nodes)...)
+		all = newLeader(st.Nodes)
+	} else {
+		all = downZonesAndNodes(st)
 	}
 	all = append(all, memberProblems(st)...)
 	for _, n := range st.Nodes {
@@ -58,15 +57,8 @@ func problems(st metadata.Status, newlyElected bool) []metadata.Problem {
 	all = append(all, drainingNodes(st)...)
 	all = append(all, pauses(st)...)
 	all = append(all, rebalancing(st.Balance)...)
-	slices.SortStableFunc(all, func(a, b metadata.Problem) int {
-		switch {
-		case a.Severe == b.Severe:
-			return 0
-		case a.Severe:
-			return -1
-		}
-		return 1
-	})
+	order := map[bool]int{true: 0, false: 1} // severe problems first
+	slices.SortStableFunc(all, func(a, b metadata.Problem) int { return order[a.Severe] - order[b.Severe] })
 	return all
 }
 

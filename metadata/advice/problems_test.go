@@ -359,12 +359,15 @@ func TestChangesWaitForTheUpgrade(t *testing.T) {
 }
 
 // TestNodeDeclaredLostByOperator checks that a finding from before the operator declared a node lost is not
-// given as the reason why nothing is happening now.
+// given as the reason why nothing is happening now, and that status promises a rebuild without the
+// operator only once the planner has looked for nodes to take the copies.
 func TestNodeDeclaredLostByOperator(t *testing.T) {
 	st := metadata.Status{Nodes: healthyNodes()}
 	st.Nodes[0].Up, st.Nodes[0].GivenUp, st.Nodes[0].Segments = false, true, 3
 	for want, r := range map[string]metadata.Repair{
-		"no action needed; if the node returns": {Node: "a1", Copies: 3, Why: "repair-after is off", Kept: true},
+		"check again in a few seconds":          {Node: "a1", Copies: 3, Why: "repair-after is off", Kept: true},
+		"check again":                           {Node: "a2"}, // the planner has not seen a1 yet
+		"no action needed; if the node returns": {Node: "a1", Copies: 3, Moving: 1},
 		"no room":                               {Node: "a1", Copies: 3, Why: "no room"},
 	} {
 		st.Repairs = []metadata.Repair{r}

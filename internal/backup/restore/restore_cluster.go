@@ -122,7 +122,7 @@ func (r *clusterRestore) restoreSettings(ctx context.Context) error {
 	stored := r.survey.catalog.Catalog
 	if stored == nil {
 		if r.o.Settings {
-			return block.Errorf(block.NotFound, "%s has no readable catalog, and so no cluster settings. Run the command without --settings", r.Store)
+			return block.Errorf(block.NotFound, "%s has no readable list of volumes and cluster settings. Run the command without --settings", r.Store)
 		}
 		return nil
 	}

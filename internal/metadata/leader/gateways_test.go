@@ -37,7 +37,8 @@ func (g *gatewayCluster) report(r metadata.GatewayReport) {
 	}
 }
 
-// want checks the list, written as "id:up id:down", and returns the status.
+// want checks the list, written as "id:up id:down", and returns the status without the warning that
+// this cluster has no nodes.
 func (g *gatewayCluster) want(list string) metadata.Status {
 	g.t.Helper()
 	st, err := g.c.Status(within(g.t))
@@ -51,6 +52,10 @@ func (g *gatewayCluster) want(list string) metadata.Status {
 	if strings.Join(got, " ") != list {
 		g.t.Fatalf("gateways are %v, want %s", got, list)
 	}
+	if len(st.Warnings) == 0 || st.Warnings[0].Code != metadata.ProblemNoNodes {
+		g.t.Fatalf("a cluster without nodes has the warnings %v", st.Warnings)
+	}
+	st.Warnings = st.Warnings[1:]
 	return st
 }
 
