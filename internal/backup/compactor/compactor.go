@@ -43,8 +43,8 @@ type Config struct {
 	// points before a time (K10).
 	Named func(ctx context.Context, before time.Time) ([]pack.MomentNumber, error)
 	// Looked is called after all runs were examined for expired data. oldest has the number, time
-	// and epoch of the oldest restore point. whole is set if no point still depends on the restore
-	// point that the volume was made from.
+	// and epoch of the oldest restore point. whole is set if the backup is self-contained: no point
+	// still depends on the restore point that the volume was cloned or restored from.
 	Looked func(ctx context.Context, oldest pack.Moment, whole bool) error
 	// Confirm asks the metadata service whether the epoch is still the volume's.
 	Confirm func() error
@@ -171,7 +171,7 @@ func (s *step) findHead() bool {
 // compact does one compaction if any is due. It changes s.m only if it succeeds.
 func (s *step) compact(ctx context.Context) (compacted bool, err error) {
 	if !s.findHead() {
-		return false, nil // the check reports it
+		return false, nil // the periodic check of the backup reports the missing pack
 	}
 	sizes := make([]block.ByteCount, len(s.state.Log))
 	for i, l := range s.state.Log {

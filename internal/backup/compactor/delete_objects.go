@@ -10,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -45,8 +46,8 @@ func (s *step) delete(ctx context.Context) error {
 	// history.
 	needed := s.needed()
 	s.m.Condemned = slices.DeleteFunc(s.m.Condemned, func(x pack.Condemned) bool { return needed[x.Key] })
-	due := slices.DeleteFunc(slices.Clone(s.m.Condemned), func(x pack.Condemned) bool {
-		return s.terms.Date.Sub(x.Since) < s.terms.Day && !mutant.On(mutant.DeletedEarly)
+	due := sliceutil.Filter(s.m.Condemned, func(x pack.Condemned) bool {
+		return s.terms.Date.Sub(x.Since) >= s.terms.Day || mutant.On(mutant.DeletedEarly)
 	})
 	if onlyFallback(due) {
 		return nil
@@ -118,7 +119,7 @@ func (s *step) scheduleOrphanDeletion(ctx context.Context) error {
 		}
 		for _, l := range all {
 			if k := l.Name.Key(m.Cluster, m.Volume, folder); !named[k] && s.orphan(folder, l.Name) {
-				scheduleDeletionAfter(m, k, l.Size, delay)
+				scheduleDeletion(m, k, l.Size, delay)
 				s.changed = true
 			}
 		}

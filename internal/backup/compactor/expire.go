@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -37,7 +38,7 @@ func (s *step) examine(ctx context.Context) (compacted bool, err error) {
 			s.expiring = true
 			err := s.compactRuns(ctx, rewrite, false)
 			if s.expiring = false; errors.Is(err, errHold) {
-				return s.examine(ctx) // finds nothing expired
+				return s.examine(ctx) // Hold is now set, so this finds nothing expired
 			}
 			return true, err
 		}
@@ -80,8 +81,8 @@ func (s *step) firstInLog(ctx context.Context, log []view.Listed) (pack.Moment, 
 		if err := s.open(ctx, in); err != nil {
 			return pack.Moment{}, err
 		}
-		if i := slices.IndexFunc(in.points, func(m pack.Moment) bool { return !expiry.InGap(s.m.Gaps, m.Number) }); i >= 0 {
-			return in.points[i], nil
+		if m, ok := sliceutil.Find(in.points, func(m pack.Moment) bool { return !expiry.InGap(s.m.Gaps, m.Number) }); ok {
+			return m, nil
 		}
 	}
 	return pack.Moment{}, nil

@@ -12,14 +12,9 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// scheduleDeletion schedules an object for deletion, a day after m is published (K12).
-func (c *Compactor) scheduleDeletion(m *pack.Manifest, k objstore.Key, size block.ByteCount) {
-	scheduleDeletionAfter(m, k, size, 0)
-}
-
-// scheduleDeletionAfter is scheduleDeletion with a further delay. Until publish knows the date, Since
-// holds the delay as an offset from the zero time.
-func scheduleDeletionAfter(m *pack.Manifest, k objstore.Key, size block.ByteCount, delay time.Duration) {
+// scheduleDeletion schedules an object for deletion, a day plus delay after m is published (K12).
+// Until publish knows the date, Since holds the delay as an offset from the zero time.
+func scheduleDeletion(m *pack.Manifest, k objstore.Key, size block.ByteCount, delay time.Duration) {
 	m.Condemned = append(m.Condemned, pack.Condemned{Key: k, Since: time.Time{}.Add(delay), Size: size})
 }
 
@@ -35,10 +30,10 @@ func (c *Compactor) publish(ctx context.Context, m *pack.Manifest) error {
 		return err
 	}
 	if m.Name != (pack.Name{}) {
-		c.scheduleDeletion(m, m.Name.Key(m.Cluster, m.Volume, pack.Manifests), 0)
+		scheduleDeletion(m, m.Name.Key(m.Cluster, m.Volume, pack.Manifests), 0, 0)
 	}
 	if newest != m.Name {
-		c.scheduleDeletion(m, newest.Key(m.Cluster, m.Volume, pack.Manifests), 0)
+		scheduleDeletion(m, newest.Key(m.Cluster, m.Volume, pack.Manifests), 0, 0)
 	}
 	for i := range m.Condemned {
 		if x := &m.Condemned[i]; x.Since.Unix() < 0 {

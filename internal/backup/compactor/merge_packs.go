@@ -14,6 +14,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -32,9 +33,9 @@ type input struct {
 
 	// Set by open.
 	pack       *pack.Pack
-	points     []pack.Moment     // the complete ones
-	last       pack.MomentNumber // complete or not
-	firstTaken time.Time         // of the first one, complete or not
+	points     []pack.Moment     // the restore points that are complete, which means that they lack no data
+	last       pack.MomentNumber // the highest point number, including incomplete points
+	firstTaken time.Time         // when the first point was taken, even if it is incomplete
 	origin     bool              // some point, complete or not, depends on another volume's backup
 }
 
@@ -75,7 +76,7 @@ type merge struct {
 	inputs      []*input // oldest first
 	newest      *pack.Pack
 	first, last pack.MomentNumber
-	points      []pack.Moment // the complete ones, except those of a shadow input
+	points      []pack.Moment // the complete restore points, except those of a shadow input
 	// bottom is set if no older data lies beneath the inputs, so that zeroes which hide no data can
 	// be dropped.
 	bottom bool
@@ -158,7 +159,7 @@ func (s *step) compactRuns(ctx context.Context, r expiry.Rewrite, promote bool) 
 	for _, old := range s.m.Runs[r.First : r.First+r.Runs] {
 		run.Level = max(run.Level, old.Level)
 		for _, f := range old.Files {
-			s.scheduleDeletion(s.m, f.Name.Key(s.m.Cluster, s.m.Volume, pack.Runs), f.Size)
+			scheduleDeletion(s.m, f.Name.Key(s.m.Cluster, s.m.Volume, pack.Runs), f.Size, 0)
 		}
 	}
 	if promote {
@@ -170,11 +171,7 @@ func (s *step) compactRuns(ctx context.Context, r expiry.Rewrite, promote bool) 
 
 // compactLog makes a run of the oldest n log packs, or of as many as one compaction takes.
 func (s *step) compactLog(ctx context.Context, n int) error {
-	log := s.log[:min(n, logPacks)]
-	inputs := make([]*input, len(log))
-	for i, l := range log {
-		inputs[i] = s.logInput(l)
-	}
+	inputs := sliceutil.Map(s.log[:min(n, logPacks)], s.logInput)
 	m, err := s.openMerge(ctx, inputs, len(s.m.Runs) == 0)
 	if err == nil && s.terms.Recorded {
 		err = s.checkLinks(inputs)
@@ -194,7 +191,7 @@ func (s *step) compactLog(ctx context.Context, n int) error {
 		for _, x := range in.pack.Positions {
 			positions[x.Group] = x
 		}
-		s.scheduleDeletion(s.m, in.object.Key(), in.Size)
+		scheduleDeletion(s.m, in.object.Key(), in.Size, 0)
 	}
 	run.Level = 1
 	s.m.Runs, s.changed = append(s.m.Runs, run), true

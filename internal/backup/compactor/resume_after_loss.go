@@ -3,15 +3,14 @@ package compactor
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -46,10 +45,7 @@ func (c *Compactor) Resume(ctx context.Context, s *chain.Survey, gap chain.Gap) 
 	if changed { // a later Step finds the dropped runs' packs, and keeps them for the longest retention
 		m.Runs, m.Positions = m.Runs[:s.Runs], nil
 	}
-	log := make([]view.Listed, len(s.Log))
-	for i, p := range s.Log {
-		log[i] = view.Listed(p)
-	}
+	log := sliceutil.Map(s.Log, func(p chain.Pack) view.Listed { return view.Listed(p) })
 	positions := s.End.Positions
 	if n := len(log); gap.Reset || n == 0 && m.Log != gap.To || n > 0 && log[n-1].Name != gap.To {
 		all, err := c.mergeReadable(ctx, m, log)
@@ -69,12 +65,12 @@ func (c *Compactor) Resume(ctx context.Context, s *chain.Survey, gap chain.Gap) 
 	if err != nil {
 		return nil, err
 	}
-	// If no restore point is left to mark in Lost, only the gap shows Step that objects were
-	// dropped.
+	// m.Lost marks a loss by the time of the last restore point before it. If there is no such
+	// point, a gap is recorded instead, so that Step still knows that objects were dropped.
 	if s.ForeignBase || last.Number == 0 && s.Lost != "" && gap.Next != 0 {
 		m.Gaps, changed = append(m.Gaps, pack.Gap{After: last.Number, Before: gap.Next}), true
 	}
-	if last.Number != 0 && !slices.ContainsFunc(m.Lost, func(t time.Time) bool { return t.Equal(last.Time) }) {
+	if last.Number != 0 && !slices.ContainsFunc(m.Lost, last.Time.Equal) {
 		m.Lost, changed = append(m.Lost, last.Time), true
 	}
 	if !changed {
@@ -139,17 +135,12 @@ func (c *Compactor) invalidate(ctx context.Context, m *pack.Manifest) error {
 	if err := tasks.Wait(); err != nil {
 		return err
 	}
-	groups := map[block.PGIndex]bool{}
-	for _, g := range slices.Concat(found...) {
-		groups[g] = true
-	}
+	groups := slices.Concat(found...)
 	for _, p := range m.Positions {
-		groups[p.Group] = true
+		groups = append(groups, p.Group)
 	}
-	m.Positions = nil
-	for _, g := range slices.Sorted(maps.Keys(groups)) {
-		m.Positions = append(m.Positions, pack.Position{Group: g, LSN: chain.Reset})
-	}
+	slices.Sort(groups)
+	m.Positions = sliceutil.Map(slices.Compact(groups), func(g block.PGIndex) pack.Position { return pack.Position{Group: g, LSN: chain.Reset} })
 	return nil
 }
 

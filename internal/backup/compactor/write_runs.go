@@ -94,7 +94,7 @@ func (w *runWriter) finishPack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f := pack.File{Name: i.Name, Size: block.ByteCount(len(object)), FirstGroup: 1} // no group
+	f := pack.File{Name: i.Name, Size: block.ByteCount(len(object)), FirstGroup: 1} // FirstGroup > LastGroup means that it has no group
 	if len(w.groups) > 0 {
 		f.FirstGroup, f.LastGroup = w.groups[0], w.groups[len(w.groups)-1]
 	}

@@ -14,10 +14,10 @@ import (
 // Effect is what an operation asks of the rest of the replicated state.
 type Effect struct {
 	Volume      block.VolumeID
-	EndOrigin   bool              // neither the volume nor its backup needs its origin any more
+	EndOrigin   bool              // neither the volume nor its backup needs the restore point that the volume was made from any more
 	OriginStore string            // the origin's new address
 	Oldest      block.VolumeEpoch // as in record.Compacted
-	Keep        record.Retention  // the settings are to be at least this long
+	Keep        record.Retention  // retention settings that are shorter than these must be raised
 }
 
 // Apply applies an encoded operation. Error kinds Corrupt and Version mean that this program cannot

@@ -36,19 +36,19 @@ const (
 type Scheduler struct {
 	started    time.Time          // the wall time at which the leader's process started
 	began      time.Duration      // when the term began
-	firstToken record.TokenNumber // the lowest that can have been issued in this term
+	firstToken record.TokenNumber // the lowest ownership token that can have been issued in this term
 	ticked     time.Duration      // up to here, time has been added to the date
 
-	listed   time.Duration     // when a listing of tokens was last confirmed
-	listedIn record.Generation // and in which generation
-	busy     instant           // when something last needed a fresh token
+	listed   time.Duration     // when a gateway last confirmed a listing of the store's ownership tokens
+	listedIn record.Generation // the generation of that listing
+	busy     instant           // when an upload or a task last needed a recent proof of ownership
 
 	reports  map[block.VolumeID]record.Report // not committed yet
 	gateways map[metadata.GatewayID]poller
 	attempts map[taskKey]*attempt
 	overdue  map[block.VolumeID]overdueUpload
 
-	ledger     *Ledger // that the queues follow
+	ledger     *Ledger // the ledger from which the queues were built
 	changes    int     // how many of the ledger's changes the queues reflect
 	generation record.Generation
 	queues     [expire + 1]queue
@@ -68,7 +68,7 @@ type attempt struct {
 	gateway   metadata.GatewayID // that holds the lease, if any
 	notBefore time.Duration      // the end of the lease, or of the delay after an attempt
 	delay     time.Duration
-	failing   instant // since when
+	failing   instant // the first of the consecutive failures
 	err       string
 	unable    map[metadata.GatewayID]instant
 }
@@ -82,7 +82,7 @@ func NewScheduler(env *Env, started time.Time) *Scheduler {
 	}
 }
 
-// date returns the date that a tick would commit now.
+// date returns the date for retention (K36) that Tick would commit now.
 func (s *Scheduler) date(env *Env) time.Time {
 	return timeutil.Min(env.Ledger.dateAfter(env.Elapsed-s.ticked, env.Now), env.Now)
 }
@@ -297,7 +297,7 @@ func (s *Scheduler) Poll(env *Env, p record.Poll) (reply record.PollReply) {
 		s.renew(env, p.Gateway, taskKey{t.Kind, t.Volume})
 	}
 	if env.Ledger.settings.Address != "" {
-		// Tokens come last, because the other kinds may ask for one.
+		// TaskToken comes last, because assigning the other kinds may make it due.
 		for _, kind := range []record.TaskKind{
 			record.TaskClaim, record.TaskPublish, record.TaskSurvey, record.TaskCheck, record.TaskRepair,
 			record.TaskUpload, record.TaskCompact, record.TaskDelete, record.TaskToken,

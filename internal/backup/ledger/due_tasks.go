@@ -164,7 +164,7 @@ func (s *Scheduler) volumeTaskDue(env *Env, e *entry, kind record.TaskKind) (tim
 		}
 		wait := s.untilDate(env, e.CompactAt)
 		if wait == 0 && s.inUse(env, e) {
-			wait = time.Minute // its session compacts
+			wait = time.Minute // the gateway that uploads the volume also compacts it
 		}
 		return wait, true
 	case record.TaskDelete:
@@ -186,8 +186,8 @@ func (s *Scheduler) volumeTaskDue(env *Env, e *entry, kind record.TaskKind) (tim
 	return 0, false
 }
 
-// needsSessionRestart reports whether the session of an open volume was fenced, by a deletion or by a compactor
-// while the backup was off. An idle session sends no report, so it would never find out.
+// needsSessionRestart reports whether the upload session of an open volume was fenced, by a deletion
+// or by a compactor while the backup was off. An idle session sends no report, so it would never find out.
 func (l *Ledger) needsSessionRestart(e *entry) bool {
 	return e.Fenced && e.SessionOpening == e.Opened && writable(e.volume) && e.Adopted == l.generation
 }

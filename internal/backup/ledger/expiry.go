@@ -14,8 +14,8 @@ import (
 const (
 	// maxCounted bounds the time that one tick adds, so that the arithmetic cannot overflow.
 	maxCounted = 10 * 365 * 24 * time.Hour
-	// revisitDays bounds the pause between compactions of an existing volume. It makes up for a
-	// change of the retention that came while a compaction was running.
+	// revisitDays is the longest time between compactions of an existing volume's backup. Without
+	// it, a retention that was changed during a compaction might never be applied.
 	revisitDays = 30
 )
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -196,9 +197,9 @@ func (s *Scheduler) historyHealth(env *Env, e *entry, r *report) {
 		}
 		r.add(finding{idle, "the backup of %s cannot be read, and nothing in it expires", do}, e, e.Unreadable)
 	}
-	if i := slices.IndexFunc(e.Damage, func(d record.Damage) bool { return !d.Repaired && !idle }); i >= 0 {
+	if d, ok := sliceutil.Find(e.Damage, func(d record.Damage) bool { return !d.Repaired }); ok && !idle {
 		r.add(finding{false, "the backup of %s is damaged, and new restore points are incomplete until it is repaired",
-			"gateways repair it from the volume; to repair a detached volume's backup now, run: `sextant backup flush VOLUME`"}, e, damageDetail(e.Damage[i]))
+			"gateways repair it from the volume; to repair a detached volume's backup now, run: `sextant backup flush VOLUME`"}, e, damageDetail(d))
 	} else if len(e.Damage) > 0 {
 		r.add(finding{true, "older restore points of %s are damaged",
 			"to list them, run: `sextant backup verify VOLUME`; this warning ends when they have expired"}, e, damageDetail(e.Damage[0]))

@@ -48,8 +48,8 @@ type Ledger struct {
 // entry is a record with its volume.
 type entry struct {
 	record.Record // without Generation and Cloned, which view fills in
-	// volume is the subset of the volume's metadata that describe returns. It is nil once a purged
-	// volume is published.
+	// volume has the fields of the volume's metadata that the ledger needs (see describe). It is nil
+	// once the purge of the volume has been published to the store.
 	volume *metadata.Volume
 	// saved caches a purged volume's encoded record between calls of Save, because there may be
 	// very many purged volumes and no command is applied during a Save. reindex clears it.
@@ -186,12 +186,7 @@ func (l *Ledger) Record(id block.VolumeID) (record.Record, bool) {
 
 // IDs returns the ids of all records that come after the given one, in order.
 func (l *Ledger) IDs(after block.VolumeID) []block.VolumeID {
-	var all []block.VolumeID
-	for id := range l.entries {
-		if compareIDs(id, after) > 0 {
-			all = append(all, id)
-		}
-	}
+	all := slices.DeleteFunc(slices.Collect(maps.Keys(l.entries)), func(id block.VolumeID) bool { return compareIDs(id, after) <= 0 })
 	slices.SortFunc(all, compareIDs)
 	return all
 }

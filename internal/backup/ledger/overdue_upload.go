@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"maps"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
@@ -58,9 +59,5 @@ func (s *Scheduler) caughtUp(env *Env, e *entry, d overdueUpload) bool {
 // pruneOverdue forgets the uploads that have caught up. It must run often, because the next write makes
 // the gateway lag again.
 func (s *Scheduler) pruneOverdue(env *Env) {
-	for id, d := range s.overdue {
-		if s.caughtUp(env, env.Ledger.entries[id], d) {
-			delete(s.overdue, id)
-		}
-	}
+	maps.DeleteFunc(s.overdue, func(id block.VolumeID, d overdueUpload) bool { return s.caughtUp(env, env.Ledger.entries[id], d) })
 }

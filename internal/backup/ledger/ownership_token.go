@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -44,9 +45,7 @@ type store struct {
 }
 
 func (t *tokens) knows(x record.Token) bool {
-	i, found := slices.BinarySearchFunc(t.recent, x.Number, func(r record.Token, n record.TokenNumber) int {
-		return int(int64(r.Number) - int64(n))
-	})
+	i, found := slices.BinarySearchFunc(t.recent, x.Number, func(r record.Token, n record.TokenNumber) int { return cmp.Compare(r.Number, n) })
 	return found && t.recent[i] == x || slices.ContainsFunc(t.stores, func(s store) bool { return s.confirmed == x })
 }
 

@@ -102,7 +102,7 @@ func (l *Ledger) raiseHead(e *entry, h record.Head) {
 	} else if h.Point.Number < e.Head.Point.Number || !h.Point.Matches(e.Head.Point) || h.Point.LSN == 0 {
 		h.Point = e.Head.Point
 	}
-	if e.Opened == 0 && h.Point.Number != 0 && e.Repair().UpTo == 0 { // the first point of an unused restored volume
+	if e.Opened == 0 && h.Point.Number != 0 && e.Repair().UpTo == 0 { // a restored volume that was never opened has no later writes
 		e.Final, e.Unproven = true, false
 	}
 	if h.Pack == e.Head.Pack && h.Digest == 0 {

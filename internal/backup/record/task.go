@@ -137,7 +137,7 @@ type Check struct {
 	// Snapshots are those in the store. Unknown ones are adopted.
 	Snapshots []Snapshot
 	Lost      []block.MomentNumber // pinned points that the store lacks
-	Origins   []Origin             // that the history needs
+	Origins   []Origin             // restore points of other volumes that the history depends on
 	// Unreadable is why the history cannot be read. Sources are then the volumes in source/.
 	Unreadable string
 	Sources    []block.VolumeID

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
 type (
@@ -216,14 +217,14 @@ type Record struct {
 	Snapshots []Snapshot
 	Unpinned  []Unpinned // the oldest first
 	Cloned    []Cloned   // by point number
-	Origins   []Origin   // that this volume pins
+	Origins   []Origin   // restore points of other volumes that this one pins
 	// OriginElsewhere means that the volume's origin has the address of a former store.
 	OriginElsewhere bool
 	// Restore points numbered up to Floor, or older than FloorTime, may have been dropped unless a
 	// snapshot or clone pins them (K37).
 	Floor     block.MomentNumber
 	FloorTime time.Time
-	Compactor Writer    // that acquired Epoch, if it was not a session
+	Compactor Writer    // the compactor that holds Epoch, or 0 if a session does
 	CompactAt time.Time // the date at which compaction is next due; zero if never
 	Deletion  Deletion
 	DeleteAt  time.Time // the date from which objects may be removed
@@ -239,7 +240,7 @@ type Record struct {
 	Unreadable  string
 	Sources     []block.VolumeID
 	Damage      []Damage
-	DamageCount DamageNumber // of the last report
+	DamageCount DamageNumber // the number of the last damage report
 }
 
 // OwesAdoption reports whether the record has yet to be compared with the present store. Until
@@ -317,11 +318,7 @@ func (r *Record) Pinned() []block.MomentNumber {
 
 // Snapshot returns the snapshot with a name.
 func (r *Record) Snapshot(name string) (Snapshot, bool) {
-	i := slices.IndexFunc(r.Snapshots, func(s Snapshot) bool { return s.Name == name })
-	if i < 0 {
-		return Snapshot{}, false
-	}
-	return r.Snapshots[i], true
+	return sliceutil.Find(r.Snapshots, func(s Snapshot) bool { return s.Name == name })
 }
 
 // WasUnpinned reports whether a snapshot object with this name and point belongs to a deleted snapshot.
