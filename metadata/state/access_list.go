@@ -33,9 +33,9 @@ func (v *Volume) noteAttached(c *pb.NoteAttachedRequest, version uint32) error {
 // Attached returns the clients that may reconnect to the volume.
 func (v *Volume) Attached() []metadata.Attachment { return v.attached }
 
-// RevocationLevel is the first cluster version at which Access.Epoch is set only while a revocation
-// (an access list change that takes away a client's right) is not yet enforced (U3, U4). From this
-// version on, a revocation also removes the client from the attachment list (U6).
+// RevocationLevel is the first cluster version that tracks revocations: access list changes that
+// take away a client's right. From this version on, Access.Epoch is set only until a revocation is
+// enforced (U3, U4), and a removed client also leaves the list of clients that may reconnect (U6).
 const RevocationLevel = 7
 
 // setAccess replaces the volume's access list. The argument version is the command's version.

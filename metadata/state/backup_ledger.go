@@ -12,8 +12,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata/setting"
 )
 
-// This file connects the state with the backup records, whose rules are in package ledger.
-
 // Ledger returns the backup records, or nil below cluster version 7. It is for the metadata service
 // only, and is not a supported API. The caller must not modify the records.
 func (cl *cluster) Ledger() *ledger.Ledger { return cl.ledger }
@@ -54,8 +52,8 @@ func (s *State) handOverVolumes() {
 	}
 }
 
-// recoverLedger starts the recovery of the backup records. It runs at the end of TakeBack, when the
-// records are missing or older than the backup store.
+// recoverLedger starts the recovery of the backup records. It runs at the end of a forced recovery
+// (TakeBack), when the records are missing or older than the backup store.
 func (s *State) recoverLedger() {
 	if s.prepareLedger(nil); s.ledger != nil {
 		s.handOverVolumes()

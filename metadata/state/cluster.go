@@ -1,11 +1,13 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/backup/ledger"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -85,10 +87,7 @@ func (ms members) upsertMember(c *pb.UpsertMember) error {
 	if m.Instance, err = metadata.IDFromPB[metadata.Instance]("instance", c.GetInstance()); err != nil {
 		return err
 	}
-	if err := CheckMember(m); err != nil {
-		return err
-	}
-	if err := ms.MayJoin(m); err != nil {
+	if err := cmp.Or(CheckMember(m), ms.MayJoin(m)); err != nil {
 		return err
 	}
 	ms[m.ID] = m
@@ -97,19 +96,12 @@ func (ms members) upsertMember(c *pb.UpsertMember) error {
 
 // CheckMember validates m. Error kind: Invalid.
 func CheckMember(m metadata.Member) error {
-	if err := block.CheckName("member", string(m.ID)); err != nil {
-		return err
-	}
-	if err := metadata.CheckAddress("member "+string(m.ID)+"'s address", m.Address); err != nil {
-		return err
-	}
-	if err := metadata.CheckAddress("member "+string(m.ID)+"'s raft address", m.RaftAddress); err != nil {
-		return err
-	}
-	if m.Instance == (metadata.Instance{}) {
+	err := cmp.Or(block.CheckName("member", string(m.ID)), metadata.CheckAddress("member "+string(m.ID)+"'s address", m.Address),
+		metadata.CheckAddress("member "+string(m.ID)+"'s raft address", m.RaftAddress))
+	if err == nil && m.Instance == (metadata.Instance{}) {
 		return block.Errorf(block.Invalid, "member %s has no instance id, which identifies its data directory", m.ID)
 	}
-	return nil
+	return err
 }
 
 // MayJoin checks that m may be a member. Error kinds: Mismatch if it has a different data directory
@@ -157,10 +149,9 @@ func (s *State) setGateways(c *pb.SetGateways) error {
 	if n := len(c.GetGateways()); n > metadata.MaxGateways {
 		return block.Errorf(block.Invalid, "cannot list %d gateways: the limit is %d", n, metadata.MaxGateways)
 	}
-	s.gateways = nil
-	for _, g := range c.GetGateways() {
-		s.gateways = append(s.gateways, metadata.Gateway{ID: metadata.GatewayID(g.GetId()), Address: g.GetAddress()})
-	}
+	s.gateways = sliceutil.Map(c.GetGateways(), func(g *pb.Gateway) metadata.Gateway {
+		return metadata.Gateway{ID: metadata.GatewayID(g.GetId()), Address: g.GetAddress()}
+	})
 	return nil
 }
 
@@ -175,9 +166,6 @@ func (s *State) ListGateways(all []metadata.Gateway) *pb.Command {
 }
 
 func gatewayRecords(all []metadata.Gateway) *pb.SetGateways {
-	records := &pb.SetGateways{}
-	for _, g := range all {
-		records.Gateways = append(records.Gateways, &pb.Gateway{Id: string(g.ID), Address: g.Address})
-	}
-	return records
+	record := func(g metadata.Gateway) *pb.Gateway { return &pb.Gateway{Id: string(g.ID), Address: g.Address} }
+	return &pb.SetGateways{Gateways: sliceutil.Map(all, record)}
 }

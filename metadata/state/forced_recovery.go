@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -431,11 +432,7 @@ func (v *Volume) groupFrom(cfg *metadata.PGConfig) *group {
 		return g
 	}
 	for _, set := range cfg.Sets {
-		members := make([]uint8, len(set))
-		for i, m := range set {
-			members[i] = uint8(m)
-		}
-		g.sets = append(g.sets, members)
+		g.sets = append(g.sets, sliceutil.Map(set, func(m int) uint8 { return uint8(m) }))
 	}
 	return g
 }
@@ -476,13 +473,9 @@ const keepFenceLevel = 7
 // it are permanently lost (D14). Unless the command sets keep_fence, it also lifts the requirement
 // to fence every copy that remained when others were declared lost (R30).
 func (vs *volumes) settleFor(c *pb.SettleFor, version uint32) error {
-	id, err := metadata.IDFromPB[block.VolumeID]("volume", c.GetVolume())
+	v, err := vs.anyVolume(c.GetVolume())
 	if err != nil {
 		return err
-	}
-	v := vs.byID[id]
-	if v == nil {
-		return block.Errorf(block.NotFound, "volume %s does not exist", id)
 	}
 	v.resetRewrite()
 	if g := v.group(block.PGIndex(c.GetPg())); g != nil {
@@ -514,10 +507,9 @@ type Namesake struct {
 	Had, Name string
 }
 
-// recoverNames assigns the names of all volumes. If two volumes have the same name, the one with
-// enough copies left (see hasReadQuorum) keeps it, because the other was deleted. If both or
-// neither have enough, the volume that had the name last keeps it. The other volume gets a part of
-// its id as a suffix.
+// recoverNames assigns the names of all volumes. If two volumes have the same name, the one that
+// still has a read quorum of copies keeps it, because the other was deleted. If both or neither
+// have one, the volume that had the name last keeps it. The other gets a part of its id as a suffix.
 func (s *State) recoverNames(c *Census) (others []Namesake) {
 	living := c.survivingVolumes()
 	var all []*Volume
@@ -566,6 +558,7 @@ func (s *State) recoverNames(c *Census) (others []Namesake) {
 	return others
 }
 
+// longer returns name with a suffix, shortened to fit into maxName.
 func longer(name, suffix string) string {
 	return name[:min(len(name), maxName-len(suffix)-1)] + "-" + suffix
 }

@@ -100,10 +100,10 @@ func (v *Volume) NodeOf(g *Seen, position int) block.NodeID {
 	return v.nodes.byNumber[v.group(g.PG).segments[position].node].id
 }
 
-// Look calls see for the volume's groups in index order, starting at from. It stops after most
-// groups, or when see returns false. If it stopped at the limit and more groups follow, it returns
-// the index at which to continue. The Seen is reused, so see must copy what it wants to keep. A
-// permanently deleted volume has no groups to visit.
+// Look calls see for the volume's groups in index order, starting at the index from. It stops after
+// the number of groups in most, or when see returns false. If it stopped at the limit and more groups
+// follow, it returns the index at which to continue. The Seen is reused, so see must copy what it
+// wants to keep. A permanently deleted volume has no groups to visit.
 func (v *Volume) Look(m *Marks, from block.PGIndex, most int, see func(*Seen) bool) (next block.PGIndex, more bool) {
 	return v.scan(from, most, func(g *group, s *Seen) bool {
 		*s = g.seen(m)
@@ -186,19 +186,15 @@ func (g *group) fillCopies(m *Marks, s *Seen) {
 // result is false if the group has no such copy.
 func (vs *volumes) LackOf(r metadata.SegmentRef) (l metadata.Lack, there bool) {
 	g := vs.Of(r.Volume).group(r.PG)
-	if g == nil {
-		return l, false
+	if i := g.indexOf(r.Segment); i >= 0 {
+		return metadata.Lack{Membership: g.membership, Copies: 1 << i}, true
 	}
-	i := slices.IndexFunc(g.segments, func(seg segment) bool { return seg.id == r.Segment })
-	if i < 0 {
-		return l, false
-	}
-	return metadata.Lack{Membership: g.membership, Copies: 1 << i}, true
+	return l, false
 }
 
-// Returned calls see for each group whose zone the metadata service dropped automatically (H28),
-// and whose dropped copies are all on nodes with the first mark in there. It examines up to most
-// groups that have dropped a zone, and pages like Look.
+// Returned calls see for each group that can take back a zone that the metadata service dropped
+// automatically (H28): all its dropped copies are on the nodes that have the first mark in there.
+// It examines only groups that have dropped a zone. from, most and the results are as for Look.
 func (v *Volume) Returned(there *Marks, from block.PGIndex, most int, see func(block.PGIndex) bool) (next block.PGIndex, more bool) {
 	if v.deleting {
 		return 0, false

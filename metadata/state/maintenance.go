@@ -10,7 +10,7 @@ import (
 )
 
 // maintainedFor returns how much is left of the maintenance period that the operator requested. The
-// stored deadline until includes a safety margin of maxTick seconds, which maintainedFor subtracts.
+// stored deadline, until, includes a safety margin of maxTick seconds, which maintainedFor subtracts.
 // Within that margin it returns one second, so that 0 always means that the maintenance is over.
 func (cl *cluster) maintainedFor(until uint64) time.Duration {
 	left := cl.left(until)

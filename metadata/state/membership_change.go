@@ -1,10 +1,12 @@
 package state
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -17,9 +19,8 @@ import (
 //
 // Dropping a zone during a long outage, and adding it back, use the same steps (reduce_zone.go). Each
 // step raises the membership epoch. Marking the new segment hydrated (caught up) is not a step,
-// because the sets do not change. Each command quotes the volume epoch and membership epoch at
-// which its proposer saw the group.
-//
+// because the sets do not change. Each command "quotes" the volume epoch and membership epoch at
+// which its proposer saw the group, and is refused if either has changed.
 // No group changes while its volume is being recovered, and neither does a group that could not be
 // opened. A change may still be canceled at those times, because the group may be impossible to
 // open with both sets. That is safe, because a gateway that has a quorum in both sets also has one
@@ -130,7 +131,7 @@ func (v *Volume) beginReplace(c *pb.BeginReplace) Result {
 	if err != nil {
 		return refused(err)
 	}
-	if g := v.group(block.PGIndex(c.GetGroup().GetPg())); g.has(joining) {
+	if g := v.group(block.PGIndex(c.GetGroup().GetPg())); !joining.IsZero() && g.indexOf(joining) >= 0 {
 		return Result{PG: g.view()}
 	}
 	g, err := v.groupToChange(c.GetGroup())
@@ -141,7 +142,7 @@ func (v *Volume) beginReplace(c *pb.BeginReplace) Result {
 	if err != nil {
 		return refused(err)
 	}
-	out := slices.IndexFunc(g.segments, func(seg segment) bool { return seg.id == leaving })
+	out := g.indexOf(leaving)
 	if out < 0 {
 		return refused(block.Errorf(block.NotFound, "volume %s, group %v has no segment %s", v.name, g.index, leaving))
 	}
@@ -162,9 +163,12 @@ func (v *Volume) beginReplace(c *pb.BeginReplace) Result {
 	return Result{PG: g.view()}
 }
 
-// has reports whether the group has the given segment. It returns false if g is nil.
-func (g *group) has(id block.SegmentID) bool {
-	return g != nil && !id.IsZero() && slices.ContainsFunc(g.segments, func(seg segment) bool { return seg.id == id })
+// indexOf returns the index of a segment in the group, or -1 if it has no such segment or g is nil.
+func (g *group) indexOf(id block.SegmentID) int {
+	if g == nil {
+		return -1
+	}
+	return slices.IndexFunc(g.segments, func(seg segment) bool { return seg.id == id })
 }
 
 // jointSets returns the two quorum sets of a replacement: the n current segments, and the same set
@@ -236,16 +240,12 @@ func (g *group) mayBegin(out int, joining block.SegmentID, to block.NodeID) (*no
 
 // spreadOf returns the number of copies in each zone, in descending order. Its argument has the
 // zone of each copy.
-func spreadOf(zones []block.Zone) (spread []int) {
+func spreadOf(zones []block.Zone) []int {
 	inZone := make(map[block.Zone]int)
 	for _, z := range zones {
 		inZone[z]++
 	}
-	for _, count := range inZone {
-		spread = append(spread, count)
-	}
-	slices.SortFunc(spread, func(a, b int) int { return b - a })
-	return spread
+	return slices.SortedFunc(maps.Values(inZone), func(a, b int) int { return b - a })
 }
 
 // WellSpread reports whether copies in the given zones are spread as Spread requires of new groups.
@@ -337,10 +337,7 @@ func (g *group) settle(set []uint8) {
 
 // depart keeps the segments of set in the group, and queues the others to be dropped.
 func (g *group) depart(set []uint8) {
-	stay := make([]segment, 0, len(set))
-	for _, i := range set {
-		stay = append(stay, g.segments[i])
-	}
+	stay := sliceutil.Map(set, func(i uint8) segment { return g.segments[i] })
 	for _, seg := range g.segments {
 		if !slices.Contains(stay, seg) {
 			g.leaves(seg)
@@ -392,8 +389,7 @@ func (gs *groups) forgetDeparted(n *node, match func(block.SegmentID) bool) {
 }
 
 // departedFrom counts the segments on a node that are waiting to be dropped.
-func (gs *groups) departedFrom(number uint32) int {
-	count := 0
+func (gs *groups) departedFrom(number uint32) (count int) {
 	for _, d := range gs.departed {
 		if d.node == number {
 			count++
@@ -419,10 +415,8 @@ func (gs *groups) Changing(known []metadata.PGMembership) (changing []metadata.P
 
 // Changes returns up to limit changes in progress, and their total number.
 func (gs *groups) Changes(limit int) (changes []metadata.PGChange, total int) {
-	for _, i := range gs.changing[:min(limit, len(gs.changing))] {
-		changes = append(changes, changeOf(gs.group(i).view()))
-	}
-	return changes, len(gs.changing)
+	first := gs.changing[:min(limit, len(gs.changing))]
+	return sliceutil.Map(first, func(i block.PGIndex) metadata.PGChange { return changeOf(gs.group(i).view()) }), len(gs.changing)
 }
 
 // changeOf describes the change in a group that has two quorum sets.

@@ -50,8 +50,8 @@ func (s *State) registerNode(c *pb.RegisterNode, toldAll bool) error {
 }
 
 // register registers a node, and reports whether the starting daemon has marked its copies as
-// stale. Commands from before cluster version 5 carry neither the log length nor the machine;
-// toldAll is false for those.
+// stale. toldAll is false for commands from before cluster version 5, which carry neither the log
+// length nor the machine name.
 func (ns *nodes) register(c *pb.RegisterNode, toldAll bool) (n *node, doubted bool, err error) {
 	r, err := metadata.RegistrationFromPB(&pb.RegisterNodeRequest{
 		Node: c.GetNode(), Zone: c.GetZone(), Address: c.GetAddress(), Disk: c.GetDisk(),
@@ -175,8 +175,7 @@ func (ns *nodes) takeAddress(n *node, address string) {
 	ns.version++
 }
 
-func (ns *nodes) live() int {
-	live := 0
+func (ns *nodes) live() (live int) {
 	for _, n := range ns.byID {
 		if n.state != metadata.NodeRemoved {
 			live++

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
 )
@@ -147,20 +148,13 @@ func (g *group) view() metadata.PGConfig {
 			Node: n.id, Zone: n.zone, Address: n.address, Disk: n.disk, Boot: n.boot,
 		}
 	}
+	ints := func(set []uint8) []int { return sliceutil.Map(set, func(m uint8) int { return int(m) }) }
 	if g.sets == nil {
-		all := make([]int, len(g.segments))
-		for i := range all {
-			all[i] = i
-		}
-		pg.Sets = [][]int{all}
+		pg.Sets = [][]int{ints(allIndexes(len(g.segments)))}
 		return pg
 	}
 	for _, set := range g.sets {
-		members := make([]int, len(set))
-		for i, m := range set {
-			members[i] = int(m)
-		}
-		pg.Sets = append(pg.Sets, members)
+		pg.Sets = append(pg.Sets, ints(set))
 	}
 	for i := range pg.Segments {
 		if pg.Out(i) {
@@ -218,13 +212,8 @@ func (s *State) Doomed(id block.NodeID, limit int) []metadata.SegmentRef {
 // NodeOf returns the node of a segment, or false if the group has no such segment.
 func (s *State) NodeOf(r metadata.SegmentRef) (block.NodeID, bool) {
 	g := s.Of(r.Volume).group(r.PG)
-	if g == nil {
-		return "", false
-	}
-	for _, seg := range g.segments {
-		if seg.id == r.Segment {
-			return s.byNumber[seg.node].id, true
-		}
+	if i := g.indexOf(r.Segment); i >= 0 {
+		return s.byNumber[g.segments[i].node].id, true
 	}
 	return "", false
 }

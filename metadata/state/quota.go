@@ -116,15 +116,13 @@ func number(n, unit block.ByteCount) string {
 // Quotas returns an entry for each owner that has volumes or a quota, sorted by name.
 func (qs *quotas) Quotas() []metadata.Quota {
 	held := qs.held()
-	owners := slices.Collect(maps.Keys(held))
 	for o := range qs.bounds {
 		if _, known := held[o]; !known {
-			owners = append(owners, o)
+			held[o] = quota{}
 		}
 	}
-	slices.Sort(owners)
-	all := make([]metadata.Quota, 0, len(owners))
-	for _, o := range owners {
+	all := make([]metadata.Quota, 0, len(held))
+	for _, o := range slices.Sorted(maps.Keys(held)) {
 		q, has := qs.bounds[o], held[o]
 		all = append(all, metadata.Quota{Owner: o, Size: q.size, Volumes: q.volumes, HasSize: has.size, HasVolumes: has.volumes})
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -73,7 +74,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Gateways{Gateways: gatewayRecords(s.gateways)}})
 	}
 	for chunk := range slices.Chunk(s.events, eventsPerRecord) {
-		out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Events{Events: eventRecords(chunk)}})
+		out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Events{Events: &pb.NoteEvents{Events: sliceutil.Map(chunk, metadata.EventToPB)}}})
 	}
 	for _, n := range s.nodes.sorted() {
 		out.put(&pb.SnapshotRecord{Body: &pb.SnapshotRecord_Node{Node: n.record()}})
@@ -154,16 +155,15 @@ func (n *node) record() *pb.NodeRecord {
 	}
 }
 
-func departedRecords(all []departed) (records []*pb.Departed) {
-	for _, d := range all {
-		records = append(records, &pb.Departed{Pg: uint32(d.pg), Id: metadata.IDToPB(d.id), Node: d.node})
-	}
-	return records
+func departedRecords(all []departed) []*pb.Departed {
+	return sliceutil.Map(all, func(d departed) *pb.Departed {
+		return &pb.Departed{Pg: uint32(d.pg), Id: metadata.IDToPB(d.id), Node: d.node}
+	})
 }
 
 // record returns the volume's snapshot record, without its departed segments.
 func (v *Volume) record() *pb.VolumeRecord {
-	r := &pb.VolumeRecord{
+	return &pb.VolumeRecord{
 		Id: metadata.IDToPB(v.id), Name: v.name, Size: uint64(v.geometry.Size), PgSize: uint64(v.geometry.PGSize),
 		Copies: uint32(v.quorum.Copies), WriteQuorum: uint32(v.quorum.Write), ReadQuorum: uint32(v.quorum.Read),
 		Epoch: uint32(v.epoch), Gateway: string(v.gateway), Description: v.description, OpenState: pb.OpenState(v.open),
@@ -175,17 +175,10 @@ func (v *Volume) record() *pb.VolumeRecord {
 		Attached: metadata.AttachedToPB(v.attached), AttachedNumber: v.noted,
 		Access: metadata.AccessToPB(v.access),
 		Keys:   metadata.KeysToPB(v.keys), Rewritten: uint64(v.rewritten), Stored: v.stored, Moved: v.moved,
+		Snapshots: sliceutil.Map(v.snapshots, metadata.SnapshotToPB),
+		Since:     sliceutil.Map(v.since, func(s keySince) *pb.KeySince { return &pb.KeySince{Key: uint32(s.key), Epoch: uint32(s.epoch)} }),
+		Unopened:  sliceutil.Map(v.unopened, func(i block.PGIndex) uint32 { return uint32(i) }),
 	}
-	for _, n := range v.snapshots {
-		r.Snapshots = append(r.Snapshots, metadata.SnapshotToPB(n))
-	}
-	for _, s := range v.since {
-		r.Since = append(r.Since, &pb.KeySince{Key: uint32(s.key), Epoch: uint32(s.epoch)})
-	}
-	for _, i := range v.unopened {
-		r.Unopened = append(r.Unopened, uint32(i))
-	}
-	return r
 }
 
 // record overwrites r with the group's snapshot record, reusing the slices of r.
@@ -207,10 +200,6 @@ func (g *group) record(r *pb.PGRecord) {
 		}
 	}
 	for _, set := range g.sets {
-		members := &pb.QuorumSet{}
-		for _, m := range set {
-			members.Members = append(members.Members, uint32(m))
-		}
-		r.Sets = append(r.Sets, members)
+		r.Sets = append(r.Sets, &pb.QuorumSet{Members: sliceutil.Map(set, func(m uint8) uint32 { return uint32(m) })})
 	}
 }

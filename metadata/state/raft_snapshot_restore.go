@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/ledger"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -237,10 +238,7 @@ func (l *loader) volume(r *pb.VolumeRecord) error {
 		trashed: r.GetTrashed(), trashedAt: Index(r.GetTrashedAt()),
 		limits: metadata.Limits{IOPS: int(r.GetIops()), Bandwidth: block.ByteCount(r.GetBandwidth())}, owner: metadata.Owner(r.GetOwner()),
 		attached: metadata.AttachedFromPB(r.GetAttached()), noted: r.GetAttachedNumber(),
-		access: metadata.AccessFromPB(r.GetAccess()),
-	}
-	for _, n := range r.GetSnapshots() {
-		v.snapshots = append(v.snapshots, metadata.SnapshotFromPB(n))
+		access: metadata.AccessFromPB(r.GetAccess()), snapshots: sliceutil.Map(r.GetSnapshots(), metadata.SnapshotFromPB),
 	}
 	for _, s := range r.GetSince() {
 		v.since = append(v.since, keySince{block.KeyNumber(s.GetKey()), block.VolumeEpoch(s.GetEpoch())})

@@ -5,6 +5,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -155,21 +156,17 @@ func (g *group) takeOut(set []uint8) {
 // replaceOut replaces a segment that is outside the quorum set with a new one. Neither counts
 // toward a quorum, so this is safe in one step.
 func (g *group) replaceOut(out int, joining segment) {
-	left := g.segments[out]
-	g.leaves(left)
+	g.leaves(g.segments[out])
 	g.segments[out] = joining
 	g.raiseMembership()
 }
 
 // Reduced returns up to limit groups that have dropped a zone, and their total number (R29).
 func (gs *groups) Reduced(limit int) (reduced []metadata.ReducedPG, total int) {
-	first := gs.reduced[:min(limit, len(gs.reduced))]
-	reduced = slices.Grow(reduced, len(first))
-	for _, i := range first {
+	return sliceutil.Map(gs.reduced[:min(limit, len(gs.reduced))], func(i block.PGIndex) metadata.ReducedPG {
 		g := gs.group(i)
-		reduced = append(reduced, metadata.ReducedPG{PG: i, Zone: g.zoneOut(), Copies: len(g.sets[0]), Own: g.own})
-	}
-	return reduced, len(gs.reduced)
+		return metadata.ReducedPG{PG: i, Zone: g.zoneOut(), Copies: len(g.sets[0]), Own: g.own}
+	}), len(gs.reduced)
 }
 
 // zoneOut returns the zone that the group has dropped. It returns "" if the copies outside the

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -83,10 +84,7 @@ func (v *Volume) ChangingGroups() (groups []metadata.PGConfig) {
 	if v.deleting {
 		return nil
 	}
-	for _, i := range v.changing {
-		groups = append(groups, v.group(i).view())
-	}
-	return groups
+	return sliceutil.Map(v.changing, func(i block.PGIndex) metadata.PGConfig { return v.group(i).view() })
 }
 
 // deletedCopies counts the copies of deleted volumes by node number, both for all deleted volumes and for

@@ -75,7 +75,7 @@ func (v *Volume) rebuildCopy(c *pb.RebuildCopy) Result {
 	if err != nil {
 		return refused(err)
 	}
-	at := slices.IndexFunc(g.segments, func(s segment) bool { return s.id == id })
+	at := g.indexOf(id)
 	switch {
 	case at < 0:
 		return refused(block.Errorf(block.NotFound, "volume %s, group %v has no segment %s", v.name, g.index, id))

@@ -100,26 +100,18 @@ func withLegacyEvents(c *pb.Command) *pb.Command {
 // setSettings stores settings, and the events that describe the change.
 func (s *State) setSettings(c *pb.SetSettings) error {
 	before := s.texts[setting.Backup.Name]
-	err := s.set(c)
-	if err == nil {
-		s.noteEvents(c.GetEvents())
-		now := s.texts[setting.Backup.Name]
-		s.stores = now != ""
-		for _, v := range s.volumes.byID {
-			v.noteStored(before != "" && now != before)
-		}
-		s.configureLedger(c)
+	if err := s.set(c); err != nil {
+		return err
 	}
-	return err
+	s.noteEvents(c.GetEvents())
+	now := s.texts[setting.Backup.Name]
+	s.stores = now != ""
+	for _, v := range s.volumes.byID {
+		v.noteStored(before != "" && now != before)
+	}
+	s.configureLedger(c)
+	return nil
 }
 
 // Events returns the event history, oldest first.
 func (s *State) Events() []metadata.Event { return slices.Clone(s.events) }
-
-func eventRecords(events []metadata.Event) *pb.NoteEvents {
-	records := &pb.NoteEvents{}
-	for _, e := range events {
-		records.Events = append(records.Events, metadata.EventToPB(e))
-	}
-	return records
-}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -27,14 +28,11 @@ func (v *Volume) gone() bool { return v.deleting || v.trashed > 0 }
 const purgeLevel = 7
 
 func (vs *volumes) deleteVolume(c *pb.DeleteVolume, version uint32) error {
-	id, err := metadata.IDFromPB[block.VolumeID]("volume", c.GetId())
+	v, err := vs.anyVolume(c.GetId())
 	if err != nil {
 		return err
 	}
-	v := vs.byID[id]
 	switch seen := block.VolumeEpoch(c.GetEpoch()); {
-	case v == nil:
-		return block.Errorf(block.NotFound, "volume %s does not exist", id)
 	case v.deleting || v.trashed > 0 && c.GetSeconds() > 0: // a repeated request
 		return nil
 	case c.GetPurge() && v.trashed == 0 && version >= purgeLevel:
@@ -126,10 +124,7 @@ func (vs *volumes) Trash() (trash []metadata.Volume, others int) {
 	slices.SortFunc(all, func(a, b *Volume) int {
 		return cmp.Or(cmp.Compare(a.trashedAt, b.trashedAt), bytes.Compare(a.id[:], b.id[:]))
 	})
-	for _, v := range all {
-		trash = append(trash, v.view())
-	}
-	return trash, len(vs.byID) - len(all)
+	return sliceutil.Map(all, (*Volume).view), len(vs.byID) - len(all)
 }
 
 // Has reports whether a volume has copies on a node.

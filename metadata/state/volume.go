@@ -218,12 +218,10 @@ func (vs *volumes) setVolume(c *pb.SetVolume) Result {
 	if err != nil {
 		return refused(err)
 	}
-	most, limits := v.maxSize, v.limits
+	most, limits, owner := v.maxSize, v.limits, v.owner
 	if c.MaxSize != nil {
 		most = block.ByteCount(c.GetMaxSize())
-		if err := metadata.CheckMaxSize(v.geometry, most); err != nil {
-			return refused(err)
-		}
+		err = metadata.CheckMaxSize(v.geometry, most)
 	}
 	if c.Iops != nil {
 		limits.IOPS = int(min(c.GetIops(), math.MaxInt64))
@@ -231,20 +229,14 @@ func (vs *volumes) setVolume(c *pb.SetVolume) Result {
 	if c.Bandwidth != nil {
 		limits.Bandwidth = block.ByteCount(c.GetBandwidth())
 	}
-	if err := limits.Check(); err != nil {
-		return refused(err)
-	}
-	owner := v.owner
 	if c.Owner != nil {
 		owner = metadata.Owner(c.GetOwner())
 	}
-	if err := owner.Check(); err != nil {
-		return refused(err)
+	if err = cmp.Or(err, limits.Check(), owner.Check()); err == nil && owner != v.owner {
+		err = vs.checkQuota(owner, v.geometry.Size, 1)
 	}
-	if owner != v.owner {
-		if err := vs.checkQuota(owner, v.geometry.Size, 1); err != nil {
-			return refused(err)
-		}
+	if err != nil {
+		return refused(err)
 	}
 	v.maxSize, v.limits, v.owner = most, limits, owner
 	if c.Unsaved != nil {
@@ -293,12 +285,9 @@ func (vs *volumes) changeAccess(c *pb.ChangeAccess, version uint32) Result {
 func (vs *volumes) liveVolume(raw []byte) (*Volume, error) {
 	v, err := vs.keptVolume(raw)
 	if err == nil && v.gone() {
-		err = block.Errorf(block.NotFound, "volume %s was deleted", v.id)
+		return nil, block.Errorf(block.NotFound, "volume %s was deleted", v.id)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return v, nil
+	return v, err
 }
 
 // keptVolume is like liveVolume, but also returns a volume in the trash.
@@ -312,4 +301,13 @@ func (vs *volumes) keptVolume(raw []byte) (*Volume, error) {
 		return nil, block.Errorf(block.NotFound, "volume %s does not exist, or was deleted", id)
 	}
 	return v, nil
+}
+
+// anyVolume is like liveVolume, but also returns a deleted volume that still has copies.
+func (vs *volumes) anyVolume(raw []byte) (*Volume, error) {
+	id, err := metadata.IDFromPB[block.VolumeID]("volume", raw)
+	if err == nil && vs.byID[id] == nil {
+		err = block.Errorf(block.NotFound, "volume %s does not exist", id)
+	}
+	return vs.byID[id], err
 }

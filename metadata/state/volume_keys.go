@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -27,10 +28,7 @@ func (vs *volumes) setKeys(c *pb.SetVolumeKeys) Result {
 		return refused(block.Errorf(block.Stale, "the keys of volume %s have changed in the meantime: check them (sextant volume key list %s), and try again",
 			v.name, v.name))
 	}
-	if err := to.Check(); err != nil {
-		return refused(block.Wrap(block.KindOf(err), err, "volume %s", v.name))
-	}
-	if err := checkKeyChange(v.keys, to); err != nil {
+	if err := cmp.Or(to.Check(), checkKeyChange(v.keys, to)); err != nil {
 		return refused(block.Wrap(block.KindOf(err), err, "volume %s", v.name))
 	}
 	if len(to.Numbers) > len(v.keys.Numbers) {
