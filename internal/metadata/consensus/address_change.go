@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -30,12 +31,9 @@ type addressBook struct {
 // recordNewAddress records the addresses that a known member announces, if they differ from the committed
 // ones.
 func (n *Node) recordNewAddress(m metadata.Member) {
-	moved := false
-	for _, o := range n.knownMembers() {
-		if o.ID == m.ID && o.Instance == m.Instance {
-			moved = o.Address != m.Address || o.RaftAddress != m.RaftAddress
-		}
-	}
+	moved := slices.ContainsFunc(n.knownMembers(), func(o metadata.Member) bool {
+		return o.ID == m.ID && o.Instance == m.Instance && (o.Address != m.Address || o.RaftAddress != m.RaftAddress)
+	})
 	if !moved {
 		return
 	}

@@ -134,7 +134,7 @@ func TestH34LeaderAdoptsHigherTerm(t *testing.T) {
 	t.Parallel()
 	nodes, _ := startCluster(t, 3, func(c *Config) { c.Timing.Election = time.Minute }) // so that no election happens
 	at := leaderOf(t, nodes)
-	nodes[(at+1)%3].raiseTerm(500)
+	nodes[(at+1)%3].advanceToTerm(nodes[(at+1)%3].raft.CurrentTerm() + 500)
 	later := nodes[(at+1)%3].raft.CurrentTerm()
 	if !soon(30*time.Second, func() bool { return nodes[at].raft.CurrentTerm() == later }) {
 		t.Errorf("the leader is in term %d, another member in %d", nodes[at].raft.CurrentTerm(), later)

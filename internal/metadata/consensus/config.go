@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"log/slog"
 	"net"
 	"strconv"
@@ -70,28 +71,26 @@ func (c Config) withDefaults() (Config, error) {
 	if err != nil {
 		return c, err
 	}
-	if c.RaftListen == "" {
-		c.RaftListen = net.JoinHostPort(host, "0")
-	}
+	c.RaftListen, c.Advertise = cmp.Or(c.RaftListen, net.JoinHostPort(host, "0")), cmp.Or(c.Advertise, host)
 	if _, err := listenHost("raft address", c.RaftListen); err != nil {
 		return c, err
-	}
-	if c.Advertise == "" {
-		c.Advertise = host
 	}
 	if ip := net.ParseIP(c.Advertise); c.Advertise == "" || ip != nil && ip.IsUnspecified() {
 		return c, block.Errorf(block.Invalid,
 			"metadata member %s listens on all addresses: also set the address at which other machines reach it "+
 				"(--advertise)", c.ID)
 	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.Clock == nil {
 		c.Clock = clock.Real()
 	}
 	c.Timing, err = c.Timing.withDefaults()
 	return c, err
+}
+
+// dial returns a client for the API of other members, whose calls end after timeout.
+func (c *Config) dial(timeout time.Duration, addrs ...string) (*metadata.Client, error) {
+	return metadata.Dial(addrs, metadata.Options{Timeout: timeout, Attempt: timeout, Peers: c.Peers})
 }
 
 func listenHost(what, address string) (string, error) {
@@ -106,17 +105,8 @@ func listenHost(what, address string) (string, error) {
 }
 
 func (t Timing) withDefaults() (Timing, error) {
-	orElse := func(d *time.Duration, otherwise time.Duration) {
-		if *d == 0 {
-			*d = otherwise
-		}
-	}
-	orElse(&t.Election, defaultElection)
-	orElse(&t.DiskHangs, metadata.DiskHangs)
-	orElse(&t.SnapshotCheck, defaultSnapshotCheck)
-	if t.SnapshotAfter == 0 {
-		t.SnapshotAfter = defaultSnapshotAfter
-	}
+	t.Election, t.DiskHangs = cmp.Or(t.Election, defaultElection), cmp.Or(t.DiskHangs, metadata.DiskHangs)
+	t.SnapshotAfter, t.SnapshotCheck = cmp.Or(t.SnapshotAfter, defaultSnapshotAfter), cmp.Or(t.SnapshotCheck, defaultSnapshotCheck)
 	if t.Election < minElection || t.DiskHangs < 0 || t.SnapshotCheck < 0 || t.SnapshotAfter < 0 {
 		return t, block.Errorf(block.Invalid, "metadata timing %+v: times must not be negative, and Election at least %v", t, minElection)
 	}

@@ -42,7 +42,7 @@ type identity struct {
 	// The member then waits for a leader, instead of starting over as if it had never voted (rule
 	// D8).
 	Started bool `json:"started"`
-	// Asks is set until a leader has admitted this directory to the cluster. It distinguishes a
+	// Asks is set from a directory's first join request until a leader admits it. It distinguishes a
 	// member whose join was refused, which may be admitted later, from one that was removed, which
 	// never is.
 	Asks bool `json:"asks,omitempty"`

@@ -114,12 +114,9 @@ func (n *Node) skipTerms() {
 	default:
 	}
 	if n.wasMember && !n.hasLiveLeader() {
-		n.raiseTerm(1 + rand.Uint64N(maxSkippedTerms))
+		n.advanceToTerm(n.raft.CurrentTerm() + 1 + rand.Uint64N(maxSkippedTerms))
 	}
 }
-
-// raiseTerm advances Raft's term by the given amount.
-func (n *Node) raiseTerm(by uint64) { n.advanceToTerm(n.raft.CurrentTerm() + by) }
 
 // advanceToTerm moves Raft to term if that is later than its current term, which also makes Raft
 // forget its leader. It injects a vote request from a candidate with an empty log: the candidate
@@ -141,7 +138,7 @@ func (n *Node) hasLiveLeader() bool {
 // not allow.
 func (n *Node) forgetDeadLeader() {
 	if _, leader := n.raft.LeaderWithID(); leader != "" && !n.hasLiveLeader() && n.raft.ReloadableConfig().ElectionTimeout == never {
-		n.raiseTerm(1)
+		n.advanceToTerm(n.raft.CurrentTerm() + 1)
 	}
 }
 
@@ -153,7 +150,7 @@ func (n *Node) logEnd() metadata.Position {
 // pollLogEnd polls another member for the end of its log, until this member is up to date or ctx is
 // done.
 func (n *Node) pollLogEnd(ctx context.Context, id metadata.MemberID, address string) {
-	other, err := metadata.Dial([]string{address}, metadata.Options{Timeout: logEndTimeout, Attempt: logEndTimeout, Peers: n.cfg.Peers})
+	other, err := n.cfg.dial(logEndTimeout, address)
 	if err != nil {
 		return // the address cannot be dialed
 	}
@@ -230,20 +227,12 @@ const cloneCheckTimeout = 200 * time.Millisecond
 // process that is reachable at both addresses is not a clone. It reports the new address when asked
 // at the old one.
 func (n *Node) isClone(id metadata.MemberID, committed, now string) bool {
-	if committed == now {
-		return false
-	}
-	conn, peerID, err := n.stream.dial(committed, cloneCheckTimeout)
-	if err != nil {
-		return false
-	}
-	conn.Close()
-	if peerID != id {
+	if committed == now || !n.answersAt(id, committed, cloneCheckTimeout) {
 		return false
 	}
 	// A pre-vote request for term 0 gets a reply and changes nothing.
 	ask, answer := &raft.RequestPreVoteRequest{RPCHeader: n.rpcHeader()}, raft.RequestPreVoteResponse{}
-	err = n.transport.RequestPreVote(raft.ServerID(id), raft.ServerAddress(committed), ask, &answer)
+	err := n.transport.RequestPreVote(raft.ServerID(id), raft.ServerAddress(committed), ask, &answer)
 	return err != nil || string(answer.Addr) != now
 }
 

@@ -221,7 +221,7 @@ func dirLogEnd(store raft.LogStore, snapshots raft.SnapshotStore) (metadata.Posi
 // to join this member.
 func (rc *recovery) firstAnswering(ctx context.Context, addrs []string) string {
 	for _, at := range addrs {
-		c, err := metadata.Dial([]string{at}, metadata.Options{Timeout: peerProbeTimeout, Attempt: peerProbeTimeout, Peers: rc.cfg.Peers})
+		c, err := rc.cfg.dial(peerProbeTimeout, at)
 		if err != nil {
 			continue // the address cannot be dialed
 		}
@@ -245,7 +245,7 @@ func (rc *recovery) checkOthersDown(ctx context.Context) (leads bool, err error)
 		if m.ID == rc.cfg.ID {
 			continue
 		}
-		c, err := metadata.Dial([]string{m.Address}, metadata.Options{Timeout: peerProbeTimeout, Attempt: peerProbeTimeout, Peers: rc.cfg.Peers})
+		c, err := rc.cfg.dial(peerProbeTimeout, m.Address)
 		if err != nil {
 			continue
 		}
@@ -350,13 +350,11 @@ func (inv *inventory) checkPosition(known metadata.Position) error {
 // directory keeps its old contents until that snapshot exists.
 func (rc *recovery) writeSnapshot(at metadata.Position) error {
 	failed := func(err error) error { return block.Wrap(block.NoSpace, err, "metadata directory %s", rc.dir.dir) }
-	for _, k := range []struct {
-		key   []byte
-		value uint64
-	}{{[]byte("CurrentTerm"), uint64(at.Term)}, {needsCatchUpKey, 0}} { // the library's key, and one of ours
-		if err := rc.store.SetUint64(k.key, k.value); err != nil {
-			return failed(err)
-		}
+	if err := rc.local.put(currentTermKey, uint64(at.Term)); err != nil {
+		return err
+	}
+	if err := rc.local.put(needsCatchUpKey, 0); err != nil {
+		return err
 	}
 	whole, err := rc.fsm.Snapshot()
 	if err != nil {
@@ -385,12 +383,8 @@ func (rc *recovery) writeSnapshot(at metadata.Position) error {
 			return failed(err)
 		}
 	}
-	alone := uint64(0)
 	if rc.cfg.Alone {
-		alone = 1
+		return rc.local.put(aloneKey, 1)
 	}
-	if err := rc.store.SetUint64(aloneKey, alone); err != nil {
-		return failed(err)
-	}
-	return nil
+	return rc.local.put(aloneKey, 0)
 }

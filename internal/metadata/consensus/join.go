@@ -125,45 +125,30 @@ func isRejection(err error) bool {
 // isRegistered reports whether this member is the leader, or is in the committed member list with its
 // current addresses.
 func (n *Node) isRegistered() bool {
-	if n.raft.State() == raft.Leader {
-		return true
-	}
-	known, self := false, n.self()
-	n.fsm.View(func(s *state.State) {
-		for _, m := range s.Members() {
-			known = known || m == self
-		}
-	})
-	return known
+	self := n.self()
+	return n.raft.State() == raft.Leader || n.committedMember(self.ID) == self
 }
 
 // joinAddresses returns the API addresses to send join requests to: the addresses from --join, the members
 // that the directory listed at startup, and the current members.
 func (n *Node) joinAddresses() []string {
 	addrs := append(slices.Clone(n.cfg.Join), n.gate.peerAddresses()...)
-	n.fsm.View(func(s *state.State) {
-		for _, m := range s.Members() {
-			if m.ID != n.cfg.ID {
-				addrs = append(addrs, m.Address)
-			}
+	for _, m := range n.committedMembers() {
+		if m.ID != n.cfg.ID {
+			addrs = append(addrs, m.Address)
 		}
-	})
+	}
 	slices.Sort(addrs)
 	return slices.Compact(addrs)
 }
 
 // isVoter reports whether this member is a voter in the latest configuration that it knows.
 func (n *Node) isVoter() bool {
-	for _, s := range n.servers() {
-		if s.ID == raft.ServerID(n.cfg.ID) {
-			return s.Suffrage == raft.Voter
-		}
-	}
-	return false
+	return slices.ContainsFunc(n.servers(), func(s raft.Server) bool { return s.ID == raft.ServerID(n.cfg.ID) && s.Suffrage == raft.Voter })
 }
 
 func (n *Node) requestJoin(ctx context.Context, addrs []string, again, nonvoter bool) error {
-	c, err := metadata.Dial(addrs, metadata.Options{Timeout: joinTimeout, Attempt: joinTimeout, Peers: n.cfg.Peers})
+	c, err := n.cfg.dial(joinTimeout, addrs...)
 	if err != nil {
 		return err
 	}

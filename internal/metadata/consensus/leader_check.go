@@ -149,13 +149,7 @@ func (n *Node) sendHeartbeat(to raft.Server, term uint64) error {
 	if n.background.Err() != nil {
 		return block.Errorf(block.Closed, "this member is stopping")
 	}
-	req := &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.cfg.ID),
-			Addr: n.transport.EncodePeer(raft.ServerID(n.cfg.ID), n.transport.LocalAddr()),
-		},
-		Term: term,
-	}
+	req := &raft.AppendEntriesRequest{RPCHeader: n.rpcHeader(), Term: term}
 	var r raft.AppendEntriesResponse
 	if err := n.transport.AppendEntries(to.ID, to.Address, req, &r); err != nil {
 		return block.Wrap(block.Unavailable, err, "voter %s", to.ID)

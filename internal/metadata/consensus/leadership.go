@@ -156,21 +156,16 @@ func (n *Node) tryPrepare(ctx context.Context) error {
 	if err := n.wait(ctx, func() raft.Future { return n.raft.Barrier(0) }); err != nil {
 		return err
 	}
-	var cluster, known bool
-	self := n.self()
-	n.fsm.View(func(s *state.State) {
-		cluster = !s.Cluster().IsZero()
-		for _, m := range s.Members() {
-			known = known || m == self
-		}
-	})
-	if !cluster {
+	var initialized bool
+	n.fsm.View(func(s *state.State) { initialized = !s.Cluster().IsZero() })
+	if !initialized {
 		id := metadata.IDToPB(n.id.cluster)
 		if _, err := n.apply(ctx, &pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: id, Level: state.Version}}}); err != nil {
 			return err
 		}
 	}
-	if !known {
+	self := n.self()
+	if n.committedMember(self.ID) != self {
 		if _, err := n.apply(ctx, upsertMember(self)); err != nil {
 			return err
 		}

@@ -16,8 +16,8 @@ import (
 var (
 	// appliedKey holds the highest index that this member has applied.
 	appliedKey = []byte("SextantApplied")
-	// lostHistoryKey exists if this member has been the leader without having all committed entries. It
-	// holds the committed position that was reported to the member.
+	// lostHistoryKey exists if this member has been the leader although its log lacked committed
+	// entries. It holds the committed position that a caller reported to the member.
 	lostHistoryKey = []byte("SextantOutdone")
 	// needsCatchUpKey is 1 from the first start with an empty log until a leader has brought this
 	// member up to date. A partly filled log is no basis for voting.
@@ -28,6 +28,9 @@ var (
 	// maxMembersKey holds the highest number of members that the cluster has had.
 	maxMembersKey = []byte("SextantMembers")
 )
+
+// currentTermKey is the library's own key for Raft's term.
+var currentTermKey = []byte("CurrentTerm")
 
 // saveEvery is how often a member persists its applied index.
 const saveEvery = 10 * time.Second
@@ -47,17 +50,21 @@ func newLocalState(store raft.StableStore, d *dataDir, log *slog.Logger) *localS
 // load loads what earlier runs have persisted. Error kind: Mismatch: the member was once the leader
 // without having all committed entries, so the directory must not be used again.
 func (s *localState) load(alone bool) error {
-	if applied, err := s.store.GetUint64(appliedKey); err == nil { // fails if the key was never written
-		s.applied.Store(applied)
-	}
-	if !alone {
-		if reported, err := s.store.GetUint64(aloneKey); err == nil && reported != 0 {
-			if err := s.put(aloneKey, 0); err != nil {
-				return err
-			}
+	s.applied.Store(s.get(appliedKey))
+	if !alone && s.get(aloneKey) != 0 {
+		if err := s.put(aloneKey, 0); err != nil {
+			return err
 		}
 	}
 	return s.checkLostHistory()
+}
+
+// get returns the value of a key, or 0 if it was never written.
+func (s *localState) get(key []byte) uint64 {
+	if v, err := s.store.GetUint64(key); err == nil {
+		return v
+	}
+	return 0
 }
 
 func (s *localState) put(key []byte, v uint64) error {
@@ -68,17 +75,11 @@ func (s *localState) put(key []byte, v uint64) error {
 }
 
 // needsCatchUp reports whether the directory is waiting for a leader to bring it up to date.
-func (s *localState) needsCatchUp() bool {
-	v, err := s.store.GetUint64(needsCatchUpKey) // fails if the key was never written
-	return err == nil && v == 1
-}
+func (s *localState) needsCatchUp() bool { return s.get(needsCatchUpKey) == 1 }
 
 // recoveredAlone reports whether this member has recovered alone, and every start since has had
 // Config.Alone.
-func (s *localState) recoveredAlone() bool {
-	v, err := s.store.GetUint64(aloneKey) // fails if the key was never written
-	return err == nil && v == 1
-}
+func (s *localState) recoveredAlone() bool { return s.get(aloneKey) == 1 }
 
 // saveApplied persists this member's applied index.
 func (s *localState) saveApplied(now uint64) {
@@ -104,13 +105,7 @@ func (s *localState) saveMembers(members int) {
 }
 
 // mostMembers returns the number that saveMembers has persisted.
-func (s *localState) mostMembers() int {
-	most, err := s.store.GetUint64(maxMembersKey) // fails if the key was never written
-	if err != nil {
-		return 0
-	}
-	return int(min(most, metadata.MaxMembers))
-}
+func (s *localState) mostMembers() int { return int(min(s.get(maxMembersKey), metadata.MaxMembers)) }
 
 // markLostHistory records that this member became the leader although it lacks entries that others
 // have seen committed. Its own entries have taken the place of the real ones, so the directory must

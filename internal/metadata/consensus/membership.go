@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,14 +17,29 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
+// committedMembers returns the members, as far as this member has applied the log.
+func (n *Node) committedMembers() (members []metadata.Member) {
+	n.fsm.View(func(st *state.State) { members = st.Members() })
+	return members
+}
+
+// committedMember returns one of the committed members, or the zero Member if there is none with the id.
+func (n *Node) committedMember(id metadata.MemberID) metadata.Member {
+	for _, m := range n.committedMembers() {
+		if m.ID == id {
+			return m
+		}
+	}
+	return metadata.Member{}
+}
+
 // knownMembers returns the committed members or, until there is a leader, the members that the
 // directory listed at startup.
-func (n *Node) knownMembers() (members []metadata.Member) {
-	n.fsm.View(func(st *state.State) { members = st.Members() })
-	if len(members) == 0 {
-		members = n.gate.startupMembers()
+func (n *Node) knownMembers() []metadata.Member {
+	if members := n.committedMembers(); len(members) > 0 {
+		return members
 	}
-	return members
+	return n.gate.startupMembers()
 }
 
 // Members returns the known members, with their roles according to Raft.
@@ -168,10 +184,7 @@ const reachTimeout = 2 * time.Second
 func (n *Node) RemoveMember(ctx context.Context, member string, event *pb.Event) error {
 	id := raft.ServerID(member)
 	servers := n.servers()
-	voter := false
-	for _, v := range servers {
-		voter = voter || v.ID == id
-	}
+	voter := slices.ContainsFunc(servers, func(v raft.Server) bool { return v.ID == id })
 	if voter && len(servers) == 1 {
 		return block.Errorf(block.Invalid, "cannot remove member %s: it is the only one in the metadata service", id)
 	}
@@ -183,13 +196,10 @@ func (n *Node) RemoveMember(ctx context.Context, member string, event *pb.Event)
 	if err != nil && (!voter || !errors.Is(err, block.NotFound)) { // NotFound: finish an interrupted removal
 		return err
 	}
-	if voter {
-		err = n.wait(ctx, func() raft.Future { return n.raft.RemoveServer(id, 0, transportTimeout) })
-		if err != nil {
-			return err
-		}
+	if !voter {
+		return nil
 	}
-	return nil
+	return n.wait(ctx, func() raft.Future { return n.raft.RemoveServer(id, 0, transportTimeout) })
 }
 
 // checkQuorumWithout returns an error unless a majority of the voters other than id is reachable. Error
@@ -205,7 +215,10 @@ func (n *Node) checkQuorumWithout(id raft.ServerID, servers []raft.Server) error
 			continue
 		}
 		left++
-		go func() { answers <- answer{v.ID, string(v.ID) == string(n.cfg.ID) || n.canReach(v)} }()
+		go func() {
+			member := metadata.MemberID(v.ID)
+			answers <- answer{v.ID, member == n.cfg.ID || n.answersAt(member, string(v.Address), reachTimeout)}
+		}()
 	}
 	var pending []string
 	for range left {
@@ -222,12 +235,12 @@ func (n *Node) checkQuorumWithout(id raft.ServerID, servers []raft.Server) error
 	return nil
 }
 
-// canReach reports whether a member answers on its Raft address.
-func (n *Node) canReach(v raft.Server) bool {
-	conn, peerID, err := n.stream.dial(string(v.Address), reachTimeout)
+// answersAt reports whether the given member answers at a Raft address.
+func (n *Node) answersAt(id metadata.MemberID, address string, timeout time.Duration) bool {
+	conn, peerID, err := n.stream.dial(address, timeout)
 	if err != nil {
 		return false
 	}
 	conn.Close()
-	return string(peerID) == string(v.ID)
+	return peerID == id
 }

@@ -113,19 +113,11 @@ func (n *Node) Redirect(why string) error {
 }
 
 // OtherLeader returns the API address of the leader, or "" if there is none or this member leads.
-func (n *Node) OtherLeader() (address string) {
-	_, id := n.raft.LeaderWithID()
-	if id == "" || string(id) == string(n.cfg.ID) {
-		return ""
+func (n *Node) OtherLeader() string {
+	if _, id := n.raft.LeaderWithID(); id != "" && string(id) != string(n.cfg.ID) {
+		return n.committedMember(metadata.MemberID(id)).Address
 	}
-	n.fsm.View(func(s *state.State) {
-		for _, m := range s.Members() {
-			if string(m.ID) == string(id) {
-				address = m.Address
-			}
-		}
-	})
-	return address
+	return ""
 }
 
 // apply submits a command to Raft and returns its result. It is the only place where commands enter

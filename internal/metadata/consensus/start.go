@@ -151,8 +151,8 @@ func (n *Node) raftConfig() *raft.Config {
 	return cfg
 }
 
-// bootstrap creates the vote gate. In the directory of a new
-// cluster, it also writes the first Raft configuration.
+// bootstrap creates the vote gate. In the directory of a new cluster, it also writes the first Raft
+// configuration.
 func (n *Node) bootstrap(cfg *raft.Config) error {
 	known, err := readRoster(n.cfg.ID, n.logs, n.snapshots)
 	if err != nil {
@@ -168,10 +168,8 @@ func (n *Node) bootstrap(cfg *raft.Config) error {
 			return block.Wrap(block.Corrupt, err, "bootstrapping raft in %s", n.dir.dir)
 		}
 	}
-	// CurrentTerm is the library's own key. If it is missing, the member's votes are lost, even if
-	// there are snapshots.
-	term, err := n.store.GetUint64([]byte("CurrentTerm"))
-	if known.needsLeader = err != nil || term == 0 || n.local.needsCatchUp(); known.needsLeader {
+	// If Raft's term is missing, the member's votes are lost, even if there are snapshots.
+	if known.needsLeader = n.local.get(currentTermKey) == 0 || n.local.needsCatchUp(); known.needsLeader {
 		if err := n.local.put(needsCatchUpKey, 1); err != nil {
 			return err
 		}
@@ -183,8 +181,7 @@ func (n *Node) bootstrap(cfg *raft.Config) error {
 }
 
 // voters returns the number of voters in Raft's latest configuration.
-func (n *Node) voters() int {
-	count := 0
+func (n *Node) voters() (count int) {
 	for _, s := range n.servers() {
 		if s.Suffrage == raft.Voter {
 			count++

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/tlsconn"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/access"
@@ -64,14 +65,13 @@ type stream struct {
 
 	foreign chan block.ClusterID // cluster ids of foreign callers; dropped when full
 
-	ready chan net.Conn
-	slots chan struct{}
-	done  chan struct{}
-	once  sync.Once
-	wg    sync.WaitGroup
-	mu    struct {
+	ready   chan net.Conn
+	slots   chan struct{}
+	running context.Context //nolint:containedctx // the stream's lifetime; ends with Close
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+	mu      struct {
 		sync.Mutex
-		closed   bool
 		accepted map[*acceptedConn]struct{} // connections that Raft has accepted
 	}
 }
@@ -126,8 +126,9 @@ func newStream(l net.Listener, advertise string, cluster block.ClusterID, member
 	s := &stream{
 		listener: l, advertise: address(advertise), cluster: cluster, member: member, auth: p,
 		foreign: make(chan block.ClusterID, 1),
-		ready:   make(chan net.Conn), slots: make(chan struct{}, maxHandshakes), done: make(chan struct{}),
+		ready:   make(chan net.Conn), slots: make(chan struct{}, maxHandshakes),
 	}
+	s.running, s.cancel = context.WithCancel(context.Background())
 	s.mu.accepted = make(map[*acceptedConn]struct{})
 	s.wg.Go(s.accept)
 	return s
@@ -147,7 +148,7 @@ func (s *stream) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.ready:
 		return s.track(c)
-	case <-s.done:
+	case <-s.running.Done():
 		return nil, net.ErrClosed
 	}
 }
@@ -156,7 +157,7 @@ func (s *stream) track(c net.Conn) (net.Conn, error) {
 	t := &acceptedConn{Conn: c, stream: s, limit: requestTimeout}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.closed {
+	if s.running.Err() != nil {
 		c.Close()
 		return nil, net.ErrClosed
 	}
@@ -166,16 +167,13 @@ func (s *stream) track(c net.Conn) (net.Conn, error) {
 
 // Close stops listening and closes the accepted connections, but not the dialed ones.
 func (s *stream) Close() error {
-	s.once.Do(func() {
-		close(s.done)
-		s.listener.Close() // an error could only mean that it was already closed
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.mu.closed = true
-		for t := range s.mu.accepted {
-			t.Conn.Close()
-		}
-	})
+	s.cancel()
+	s.listener.Close() // an error could only mean that it was already closed
+	s.mu.Lock()
+	for t := range s.mu.accepted {
+		t.Conn.Close()
+	}
+	s.mu.Unlock()
 	s.wg.Wait()
 	return nil
 }
@@ -186,12 +184,10 @@ func (s *stream) accept() {
 	for {
 		c, err := s.listener.Accept()
 		if err != nil {
-			select {
-			case <-s.done:
+			if !clock.Sleep(s.running, clock.Real(), 10*time.Millisecond) {
 				return
-			case <-time.After(10 * time.Millisecond):
-				continue
 			}
+			continue
 		}
 		select {
 		case s.slots <- struct{}{}:
@@ -206,7 +202,7 @@ func (s *stream) accept() {
 // has taken the connection, the handshake has failed, or the stream is closed.
 func (s *stream) serveHandshake(c net.Conn) {
 	defer func() { <-s.slots }()
-	stop := s.closeOnDone(c)
+	stop := context.AfterFunc(s.running, func() { c.Close() }) // so that Close need not wait for a caller that sends nothing
 	known, err := s.auth.acceptMember(c)
 	if err == nil {
 		err = s.answerHello(known)
@@ -217,25 +213,9 @@ func (s *stream) serveHandshake(c net.Conn) {
 	}
 	select {
 	case s.ready <- known:
-	case <-s.done:
+	case <-s.running.Done():
 		c.Close()
 	}
-}
-
-// closeOnDone closes c when the stream closes, so that Close need not wait for a caller that sends
-// nothing. The returned function cancels this, and returns false if c was already closed.
-func (s *stream) closeOnDone(c net.Conn) (stop func() bool) {
-	ended, watched := make(chan struct{}), make(chan bool, 1)
-	s.wg.Go(func() {
-		select {
-		case <-s.done:
-			c.Close()
-			watched <- false
-		case <-ended:
-			watched <- true
-		}
-	})
-	return func() bool { close(ended); return <-watched }
 }
 
 func (s *stream) answerHello(c net.Conn) error {

@@ -66,6 +66,7 @@ type roster struct {
 	needsLeader bool
 }
 
+// reporter is a segment daemon that can tell this member how far the log was committed.
 type reporter struct {
 	id     block.NodeID
 	zone   block.Zone
@@ -190,20 +191,17 @@ func (g *voteGate) awaitedLocked(end metadata.Position) string {
 func (g *voteGate) recordCall(seen metadata.Position, disk block.DiskID, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	w := g.mu.nodes[disk]
-	if !g.mu.floor.Less(seen) && (w == nil || w.called) {
-		return
+	if w := g.mu.nodes[disk]; w != nil {
+		from = "node " + string(w.id)
+		if !w.called {
+			w.called = true
+			g.wake()
+		}
 	}
 	if g.mu.floor.Less(seen) {
 		g.mu.floor, g.mu.source = seen, from
-		if w != nil {
-			g.mu.source = "node " + string(w.id)
-		}
+		g.wake()
 	}
-	if w != nil {
-		w.called = true
-	}
-	g.wake()
 }
 
 // startupMembers returns the members that the directory listed at startup.
