@@ -59,7 +59,6 @@ type poller struct {
 	}
 }
 
-// run polls until ctx ends.
 func (w *poller) run(ctx context.Context) {
 	for kept := w.clock.Now(); ctx.Err() == nil; {
 		w.poll(ctx)
@@ -67,18 +66,12 @@ func (w *poller) run(ctx context.Context) {
 			kept = now
 			w.save()
 		}
-		for {
-			wait := w.due()
-			if wait <= 0 {
-				break
-			}
+		for wait := w.due(); wait > 0 && ctx.Err() == nil; wait = w.due() {
 			t := w.clock.NewTimer(wait)
 			select {
 			case <-t.C():
 			case <-w.wake: // a page was requested
 			case <-ctx.Done():
-				t.Stop()
-				return
 			}
 			t.Stop()
 		}
@@ -215,7 +208,7 @@ func (w *poller) poll(ctx context.Context) {
 			now.Settings = settings
 		}
 	}
-	now.Events = append(now.Events[:len(now.Events):len(now.Events)], events...) // copy, because pages still use the old slice
+	now.Events = slices.Concat(now.Events, events) // a copy, because pages still use the old slice
 	now.Events = now.Events[max(0, len(now.Events)-maxEvents):]
 	slices.Sort(views)
 	var wanted []block.VolumeID

@@ -115,15 +115,13 @@ func prepare(cfg Config) *Console {
 		Handler: c, TLSConfig: cfg.TLS, ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug), // at debug level, so that scanners cannot flood the log
 		ReadHeaderTimeout: headerTimeout, WriteTimeout: pageTimeout, IdleTimeout: pageTimeout, MaxHeaderBytes: maxHeaderBytes,
 	}
-	ctx, end := context.WithCancel(context.Background())
-	c.cancel = end
-	c.poller.save = c.saveCharts
+	ctx, cancel := context.WithCancel(context.Background())
+	c.cancel, c.poller.save = cancel, c.saveCharts
 	c.restorePoints = &restorePointReader{read: cfg.Past, poller: c.poller, clock: cfg.Clock, ctx: ctx, tasks: &c.tasks}
 	c.restorePoints.mu.began, c.restorePoints.mu.busy = make(map[block.VolumeID]time.Time), make(map[block.VolumeID]bool)
 	return c
 }
 
-// saveCharts saves the chart data.
 func (c *Console) saveCharts() {
 	if c.cfg.Keep == nil {
 		return

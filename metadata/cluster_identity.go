@@ -101,12 +101,6 @@ func (s *observed) heading() Heading {
 	return Heading{Cluster: s.mu.cluster, Position: s.mu.position}
 }
 
-func (s *observed) raise(c block.ClusterID, p Position) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.raiseLocked(c, p)
-}
-
 func (s *observed) raiseLocked(c block.ClusterID, p Position) {
 	if s.mu.cluster.IsZero() {
 		s.mu.cluster = c
@@ -225,8 +219,10 @@ func (l *link) Seen() (block.ClusterID, Position) {
 // from its data directory. From then on the client ignores members of other clusters. The call has
 // no effect if the client knows a higher position, or has already met a different cluster.
 func (l *link) SetSeen(cluster block.ClusterID, p Position) {
+	l.seen.mu.Lock()
+	defer l.seen.mu.Unlock()
 	if !cluster.IsZero() {
-		l.seen.raise(cluster, p)
+		l.seen.raiseLocked(cluster, p)
 	}
 }
 

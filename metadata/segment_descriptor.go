@@ -63,27 +63,18 @@ func OpenCard(b []byte) (c Card, err error) {
 // descriptor.
 func CardPosition(b []byte) (at Position) {
 	for len(b) > 0 {
-		field, kind, n := protowire.ConsumeTag(b)
+		field, kind, n := protowire.ConsumeField(b)
 		if n < 0 {
 			return Position{}
 		}
-		b = b[n:]
-		if kind != protowire.VarintType {
-			if n = protowire.ConsumeFieldValue(field, kind, b); n < 0 {
-				return Position{}
+		if kind == protowire.VarintType {
+			_, _, tag := protowire.ConsumeTag(b)
+			switch value, _ := protowire.ConsumeVarint(b[tag:]); field {
+			case 3:
+				at.Term = LogTerm(value)
+			case 4:
+				at.Index = LogIndex(value)
 			}
-			b = b[n:]
-			continue
-		}
-		value, n := protowire.ConsumeVarint(b)
-		if n < 0 {
-			return Position{}
-		}
-		switch field {
-		case 3:
-			at.Term = LogTerm(value)
-		case 4:
-			at.Index = LogIndex(value)
 		}
 		b = b[n:]
 	}

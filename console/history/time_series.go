@@ -247,7 +247,6 @@ func add(to, t *metadata.Traffic) {
 	}
 }
 
-// savedBook is the serialized form of a Book.
 type savedBook struct {
 	Last  map[block.VolumeID]savedSample
 	Lines map[block.VolumeID]savedLines

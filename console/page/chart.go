@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -65,7 +66,6 @@ func spanOf(query url.Values, path string) (chosen history.Span, all []choice) {
 	return chosen, all
 }
 
-// curveSpec defines one curve of a chart.
 type curveSpec struct {
 	class, name string
 	of          func(p *history.Point) float32
@@ -78,10 +78,8 @@ func (k *view) charts(id block.VolumeID, span history.Span) []chart {
 	if int(span) >= len(lines) {
 		return nil
 	}
-	l, busy := lines[span], false
-	for i := range l.Points {
-		busy = busy || l.Points[i].Reads+l.Points[i].Writes > 0
-	}
+	l := lines[span]
+	busy := slices.ContainsFunc(l.Points, func(p history.Point) bool { return p.Reads+p.Writes > 0 })
 	if !busy && id.IsZero() {
 		return nil
 	}

@@ -8,8 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// Known is the cluster's state as the console last polled it. Comments here call it the snapshot;
-// it is unrelated to volume snapshots.
+// Known is the cluster's state as the console last polled it.
 type Known struct {
 	Status metadata.Status
 	// Told is when the metadata service returned Status, or zero if it has not answered yet.
@@ -55,10 +54,11 @@ func newView(k *Known) *view {
 	return v
 }
 
-// stale reports whether the snapshot is stale, because the metadata service has stopped answering.
+// stale reports whether the polled state may be out of date, because the metadata service has stopped
+// answering.
 func (k *view) stale() bool { return k.Silence != "" }
 
-// pastTense prefixes a text with "was: " if the snapshot is stale (V5).
+// pastTense prefixes a text with "was: " if the polled state may be out of date (V5).
 func (k *view) pastTense(label string) string {
 	if k.stale() {
 		return "was: " + label
@@ -79,7 +79,8 @@ const (
 
 var severityRank = map[severity]int{healthy: 0, working: 1, unknown: 2, warning: 3, critical: 4}
 
-// displayed returns the severity to display. In a stale snapshot, nothing is shown as healthy (V5).
+// displayed returns the severity to display. Nothing is shown as healthy while the metadata service is
+// not answering (V5).
 func (k *view) displayed(m severity) severity {
 	if k.stale() && (m == healthy || m == working) {
 		return unknown

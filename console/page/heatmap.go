@@ -15,8 +15,12 @@ type heatMap struct {
 	Label string // text alternative for screen readers
 }
 
-// groupLabels holds the label for each metadata.GroupState.
-var groupLabels = [...]string{"unknown", "empty", "writes wait", "no failure tolerated", "degraded", "complete"}
+// groupLabels and groupSeverities describe each metadata.GroupState. A state that needs no attention
+// has no severity.
+var (
+	groupLabels     = [...]string{"unknown", "empty", "writes wait", "no failure tolerated", "degraded", "complete"}
+	groupSeverities = [...]severity{unknown, "", critical, warning, working, ""}
+)
 
 // heatMapOf returns the heat map of a volume. It is empty if the groups' states are unknown.
 func (k *view) heatMapOf(v *metadata.Volume) heatMap {
@@ -58,26 +62,14 @@ type groupRange struct {
 func degradedRanges(m metadata.VolumeMap) (all []groupRange) {
 	at := 0
 	for _, r := range m {
-		s := groupRange{First: at, Last: at + r.Groups - 1, Label: groupLabels[r.State]}
-		at += r.Groups
-		switch r.State {
-		case metadata.GroupWhole, metadata.GroupUnwritten:
-			continue
-		case metadata.GroupWaits:
-			s.Severity = critical
-		case metadata.GroupBare:
-			s.Severity = warning
-		case metadata.GroupLacks:
-			s.Severity = working
-		case metadata.GroupUnknown:
-			s.Severity = unknown
+		if s := groupSeverities[r.State]; s != "" {
+			all = append(all, groupRange{First: at, Last: at + r.Groups - 1, Severity: s, Label: groupLabels[r.State]})
 		}
-		all = append(all, s)
+		at += r.Groups
 	}
 	return all
 }
 
-// groupsInState lists the groups that are in one state.
 type groupsInState struct {
 	Severity severity
 	Label    string

@@ -53,7 +53,6 @@ func (k *view) diskOf(n *metadata.Node) disk {
 	}
 }
 
-// nodeState returns a node's severity and its label.
 func nodeState(n *metadata.Node) (m severity, label string) {
 	h := &n.Health
 	switch {
@@ -156,7 +155,6 @@ func (k *view) disksPage(query url.Values) any {
 	return p
 }
 
-// diskPage shows the details of one disk.
 type diskPage struct {
 	disk
 	Problems  []problem

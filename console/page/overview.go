@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/console/history"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -168,11 +169,7 @@ func (k *view) steps() []step {
 	if len(k.Status.Volumes) > 0 || k.stale() {
 		return nil
 	}
-	var where []string
-	for _, m := range k.Status.Members {
-		where = append(where, m.Address)
-	}
-	at := " --metadata " + strings.Join(where, ",")
+	at := " --metadata " + strings.Join(sliceutil.Map(k.Status.Members, func(m metadata.Member) string { return m.Address }), ",")
 	all := []step{
 		{"Start a segment daemon for each disk, two in each of three zones:", "sextant segment --data /srv/a1 --node a1 --zone a --listen HOST:10901" + at},
 		{"Create a volume:", "sextant volume create vol1 --size 100GiB" + at},

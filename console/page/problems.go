@@ -17,7 +17,6 @@ type problem struct {
 	Stale         bool   // possibly out of date: the metadata service is not answering
 }
 
-// severityOf returns the severity of a problem.
 func severityOf(p metadata.Problem) severity {
 	switch {
 	case p.Severe:
@@ -57,7 +56,6 @@ func (k *view) link(subject string) string {
 	return ""
 }
 
-// filterBySubject filters problems to those of the given subjects.
 func filterBySubject(all []problem, subjects ...string) []problem {
 	return slices.DeleteFunc(all, func(p problem) bool { return !slices.Contains(subjects, p.Subject) })
 }

@@ -78,7 +78,6 @@ func (k *view) volumeOf(vs *metadata.VolumeStatus) volume {
 	return v
 }
 
-// volumeState returns a volume's severity and its label.
 func (k *view) volumeState(vs *metadata.VolumeStatus) (m severity, label string) {
 	v := &vs.Volume
 	changes, standing := vs.ChangesTotal, vs.Standing
@@ -113,26 +112,14 @@ func (k *view) ranked() (all []volume) {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b volume) int {
-		return cmp.Or(sortRank(b.Severity)-sortRank(a.Severity), strings.Compare(a.Name, b.Name))
+		return cmp.Or(sortRank[b.Severity]-sortRank[a.Severity], strings.Compare(a.Name, b.Name))
 	})
 	return all
 }
 
-// sortRank returns a sort key that is higher for worse severities. Healthy and unknown rank the same.
-func sortRank(m severity) int {
-	switch m {
-	case critical:
-		return 3
-	case warning:
-		return 2
-	case working:
-		return 1
-	case healthy, unknown:
-	}
-	return 0
-}
+// sortRank is higher for worse severities. Healthy and unknown both rank 0.
+var sortRank = map[severity]int{working: 1, warning: 2, critical: 3}
 
-// volumesPage lists volumes.
 type volumesPage struct {
 	Volumes []volume
 	Pager   pager
@@ -157,7 +144,6 @@ func (k *view) volumesPage(query url.Values) any {
 	return p
 }
 
-// volumePage shows the details of one volume.
 type volumePage struct {
 	volume
 	Problems  []problem

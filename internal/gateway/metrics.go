@@ -122,7 +122,6 @@ func readVolume(ch chan<- prometheus.Metric, v *volume.Volume, budget int) int {
 	return budget
 }
 
-// registerMetrics registers the metrics of a running gateway.
 func registerMetrics(m metrics.Registry, g *Gateway) {
 	sum := func(f func(*volume.Volume) float64) func() float64 {
 		return func() (total float64) {

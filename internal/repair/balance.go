@@ -92,7 +92,7 @@ func (r *round) rebalance() {
 	b := &r.plan.Balance
 	*b = metadata.Balance{Within: within, Left: d.plan(within).Copies}
 	uneven := d.unevenZoneMeans(within)
-	first := func(f metadata.Repair) bool { return !f.Kept && f.Why == "" } // lost copies, drained nodes, full disks
+	first := func(f metadata.Repair) bool { return !f.Kept && f.Why == "" } // work that precedes a rebalance
 	switch {
 	case r.rules.MovesPaused:
 		b.Why = movesPaused
@@ -128,8 +128,8 @@ func (r *round) rebalance() {
 		}
 	}
 	b.Moving = r.moving
-	for i := range r.plan.Begin {
-		if r.plan.Begin[i].Moves {
+	for _, begin := range r.plan.Begin {
+		if begin.Moves {
 			b.Moving++
 		}
 	}

@@ -92,10 +92,10 @@ func (r *round) holdReason(n *metadata.Node, m *nodeHistory) (why string, left t
 // forever is the result of correlatedFor for a node that is still unusable.
 const forever = 1<<63 - 1
 
-// correlatedFor returns how much longer two nodes count as having failed together, or 0 if they do
-// not. The other node (with) still counts for a while after it has come back. Machines take
-// different times to restart after a power failure, and the slowest should not be declared lost for
-// that.
+// correlatedFor returns how much longer the node m counts as having failed together with the node
+// with, or 0 if it does not. That node still counts for a while after it has come back, because
+// machines take different times to restart after a power failure, and the slowest should not be
+// declared lost for that.
 func (r *round) correlatedFor(with, m *nodeHistory) (left time.Duration) {
 	near := r.w.times().Together
 	if with.unusable && (with.since-m.since).Abs() <= near {
@@ -134,7 +134,7 @@ func (r *round) commonCause(n *metadata.Node, m *nodeHistory) string {
 	case len(failed) <= tolerated:
 		return ""
 	}
-	few := slices.Sorted(maps.Values(failed))[len(failed)-tolerated-1] // time until at most tolerated machines count as failed
+	few := slices.Sorted(maps.Values(failed))[len(failed)-tolerated-1] // time until so few machines count as failed that no common cause is assumed
 	return fmt.Sprintf("%d of %d machines failed together, which suggests a common cause (network, power, a resource limit)%s",
 		len(failed), len(all), resumeClause(few))
 }

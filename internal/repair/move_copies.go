@@ -45,13 +45,9 @@ const minCopyDivisor = 8
 
 // disks returns the round's disks, which it computes on first use.
 func (r *round) disks() *disks {
-	if r.cachedDisks == nil {
-		r.cachedDisks = r.readDisks()
+	if r.cachedDisks != nil {
+		return r.cachedDisks
 	}
-	return r.cachedDisks
-}
-
-func (r *round) readDisks() *disks {
 	d := &disks{byNode: make(map[block.NodeID]*disk, len(r.nodes)), copySize: make(map[block.VolumeID]block.ByteCount, len(r.volumes))}
 	bytes, groups := block.ByteCount(0), 0
 	for i := range r.volumes {
@@ -83,6 +79,7 @@ func (r *round) readDisks() *disks {
 			d.all, d.byNode[n.ID] = append(d.all, one), one
 		}
 	}
+	r.cachedDisks = d
 	return d
 }
 

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -9,13 +10,13 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// flapThreshold is the number of outages within Times.Falls at which a node counts as flapping.
+// flapThreshold is the number of outages within an hour (Times.Falls) that make a node a flapping one.
 const flapThreshold = 3
 
-// Watch is the leader's memory of the nodes: since when each has been unusable, how often it has
-// failed, and whether probes reach it. Each leadership term starts with an empty Watch, which
-// restarts all timers. That is deliberate: a service that keeps changing its leader must not move
-// data.
+// Watch is the leader's memory of the nodes: since when each has been unusable (down, unreachable or
+// with a failed disk), how often it has failed, and whether probes reach it. Each leadership term
+// starts with an empty Watch, which restarts all timers. That is deliberate: a service that keeps
+// changing its leader must not move data.
 type Watch struct {
 	// Times defaults to StandardTimes if it is zero.
 	Times Times
@@ -50,12 +51,7 @@ type Times struct {
 // StandardTimes are the intervals for real clusters.
 var StandardTimes = Times{Together: 10 * time.Minute, Fresh: 10 * time.Second, Falls: time.Hour, Patience: 10 * time.Minute, Back: 5 * time.Minute}
 
-func (w *Watch) times() Times {
-	if w.Times == (Times{}) {
-		return StandardTimes
-	}
-	return w.Times
-}
+func (w *Watch) times() Times { return cmp.Or(w.Times, StandardTimes) }
 
 func (w *Watch) pause() {
 	if w.Pause != nil {
@@ -78,8 +74,7 @@ type nodeHistory struct {
 	stalled time.Duration // when a change that copied to it was last canceled for lack of progress
 	// rebuilt are the groups whose copies on this node were recently rebuilt in place to free
 	// space, the last one at rebuiltAt. They are not rebuilt again even if the disk refills,
-	// because the peers keep sending trimmed blocks until their oldest readable LSN has passed the
-	// TRIM.
+	// because the peers keep sending trimmed blocks until they can discard those themselves.
 	rebuilt   []groupID
 	rebuiltAt time.Duration
 	// slowSince is when its flushes began to take too long. The disk counts as slow until slowUntil

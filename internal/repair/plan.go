@@ -229,8 +229,7 @@ func maintenanceReason(id block.NodeID) string {
 // result known is false if no current report covers the group.
 func (v *Volume) incompleteCopies(pg *metadata.PGConfig) (set uint32, known bool) {
 	l, listed := v.Lacking[pg.Index]
-	switch {
-	case !v.Told, !listed && v.More, listed && l.Membership != pg.Membership:
+	if !v.Told || !listed && v.More || listed && l.Membership != pg.Membership {
 		return 0, false
 	}
 	return l.Copies, true
@@ -249,7 +248,7 @@ type groupScanner struct {
 }
 
 // affected yields, in index order, the groups of a volume that have no change in progress, and have
-// a copy on a node that m selects (its first mark).
+// a copy on one of the nodes in the first set of m.
 func (gs groupScanner) affected(id block.VolumeID, m state.Marks) iter.Seq[state.Seen] {
 	return func(yield func(state.Seen) bool) {
 		if on, _ := gs.committed.Of(id).On(&m); on == 0 {
@@ -262,7 +261,7 @@ func (gs groupScanner) affected(id block.VolumeID, m state.Marks) iter.Seq[state
 }
 
 // returned yields the groups of a volume that can add back the copies of a dropped zone, because
-// all those copies are on nodes that the argument there selects.
+// all those copies are on nodes in the first set of there.
 func (gs groupScanner) returned(id block.VolumeID, there state.Marks) iter.Seq[block.PGIndex] {
 	return func(yield func(block.PGIndex) bool) {
 		for from, more := block.PGIndex(0), true; more; gs.pause() {

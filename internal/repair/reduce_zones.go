@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -45,10 +46,8 @@ func (r *round) reviewZones() {
 	}
 }
 
-func zonesOf(nodes []metadata.Node) (all []block.Zone) {
-	for i := range nodes {
-		all = append(all, nodes[i].Zone)
-	}
+func zonesOf(nodes []metadata.Node) []block.Zone {
+	all := sliceutil.Map(nodes, func(n metadata.Node) block.Zone { return n.Zone })
 	slices.Sort(all)
 	return slices.Compact(all)
 }
@@ -153,9 +152,9 @@ func (r *round) shouldRestore(v *Volume, pg *metadata.PGConfig) bool {
 }
 
 // gossipRounds is how many periods of Times.Fresh a returning node needs to find out what its
-// copies lack. In each gossip round a copy asks one of its five peers. Two of the five are of no
-// use: the lost copy, and the other returning copy. The copy needs four answers, to learn first a
-// newer epoch and then a log position (pull.Watch). That takes up to seven rounds, and each round
+// copies lack. In each gossip round a copy asks one of its five peers. In the worst case two of them
+// are of no use: one is lost, and one is returning too. The copy needs four answers, to learn first
+// a newer epoch and then a log position (pull.Watch). That takes up to seven rounds, and each round
 // may wait for the lost node to time out.
 const gossipRounds = 12
 

@@ -234,9 +234,6 @@ func (r *round) safeToReplace(v *Volume, pg *metadata.PGConfig, at int, lacking 
 	return complete >= v.Quorum.Of(vote).Write && (!pg.Reduced() || pg.Out(at))
 }
 
-// The functions below choose the target node for a copy that leaves its node, and explain to the
-// operator when there is none.
-
 // maxRebuildPercent is how full a rebuild may make a disk, in percent, when no disk is below the
 // usual limit (H30).
 const maxRebuildPercent = warnPercent

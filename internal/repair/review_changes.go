@@ -79,7 +79,6 @@ func (r *round) wantWorker(v *Volume) {
 	}
 }
 
-// groupID names a group of a volume.
 type groupID struct {
 	volume block.VolumeID
 	pg     block.PGIndex
@@ -129,7 +128,6 @@ func (r *round) shouldCancel(v *Volume, pg *metadata.PGConfig, idle time.Duratio
 	return r.originalRecovered(v, pg) || o.canWrite(old) && r.shouldRetarget(v, pg, stuck)
 }
 
-// cancel orders a change to be canceled.
 func (r *round) cancel(v *Volume, pg *metadata.PGConfig) {
 	r.plan.Cancel = append(r.plan.Cancel, Cancel{v.Volume, *pg})
 	if pg.Restoring() {

@@ -80,80 +80,72 @@ func snapshotCollector[T any](snapshot func() T, all []snapshotMetric[T], more f
 	return c
 }
 
-func logCounter(name, help string, of func(*logstore.Stats) float64) snapshotMetric[logstore.Stats] {
-	return snapshotMetric[logstore.Stats]{metrics.NewCounter(name, help), of}
+func counter[T any](name, help string, of func(*T) float64) snapshotMetric[T] {
+	return snapshotMetric[T]{metrics.NewCounter(name, help), of}
 }
 
-func logGauge(name, help string, of func(*logstore.Stats) float64) snapshotMetric[logstore.Stats] {
-	return snapshotMetric[logstore.Stats]{metrics.NewGauge(name, help), of}
+func gauge[T any](name, help string, of func(*T) float64) snapshotMetric[T] {
+	return snapshotMetric[T]{metrics.NewGauge(name, help), of}
 }
 
 var logStatsMetrics = []snapshotMetric[logstore.Stats]{
-	logCounter("log_batches_total", "Group commits: one flush each.", func(st *logstore.Stats) float64 { return float64(st.Batches) }),
-	logCounter("log_records_total", "Records appended.", func(st *logstore.Stats) float64 { return float64(st.Records) }),
-	logCounter("log_appended_bytes_total", "Bytes appended, headers included.", func(st *logstore.Stats) float64 { return float64(st.Bytes) }),
-	logCounter("log_client_bytes_total", "Bytes of payload in the appended records.", func(st *logstore.Stats) float64 { return float64(st.ClientBytes) }),
-	logCounter("log_cold_bytes_total", "Bytes that log cleaning (garbage collection) rewrote, headers included.",
+	counter("log_batches_total", "Group commits: one flush each.", func(st *logstore.Stats) float64 { return float64(st.Batches) }),
+	counter("log_records_total", "Records appended.", func(st *logstore.Stats) float64 { return float64(st.Records) }),
+	counter("log_appended_bytes_total", "Bytes appended, headers included.", func(st *logstore.Stats) float64 { return float64(st.Bytes) }),
+	counter("log_client_bytes_total", "Bytes of payload in the appended records.", func(st *logstore.Stats) float64 { return float64(st.ClientBytes) }),
+	counter("log_cold_bytes_total", "Bytes that log cleaning (garbage collection) rewrote, headers included.",
 		func(st *logstore.Stats) float64 { return float64(st.ColdBytes) }),
-	logCounter("log_checkpoint_bytes_total", "Bytes written to checkpoints.", func(st *logstore.Stats) float64 { return float64(st.CheckpointBytes) }),
-	logCounter("log_zeroed_bytes_total", "Bytes of zeros written to preallocate log files.", func(st *logstore.Stats) float64 { return float64(st.ZeroedBytes) }),
-	logCounter("log_cleaned_bytes_total", "Total size of the log files that garbage collection has emptied.",
+	counter("log_checkpoint_bytes_total", "Bytes written to checkpoints.", func(st *logstore.Stats) float64 { return float64(st.CheckpointBytes) }),
+	counter("log_zeroed_bytes_total", "Bytes of zeros written to preallocate log files.", func(st *logstore.Stats) float64 { return float64(st.ZeroedBytes) }),
+	counter("log_cleaned_bytes_total", "Total size of the log files that garbage collection has emptied.",
 		func(st *logstore.Stats) float64 { return float64(st.CleanedBytes) }),
-	logCounter("log_recycled_files_total", "Log files that were emptied, and then reused or removed.",
+	counter("log_recycled_files_total", "Log files that were emptied, and then reused or removed.",
 		func(st *logstore.Stats) float64 { return float64(st.Recycled) }),
-	logCounter("log_stalls_total", "Flushes that took 100 ms or longer.", func(st *logstore.Stats) float64 { return float64(st.Stalls) }),
-	logGauge("log_longest_flush_seconds", "The longest flush since the daemon started.", func(st *logstore.Stats) float64 { return st.LongestFlush.Seconds() }),
-	logGauge("log_bytes", "Disk space of all log files, including preallocated and unused space.", func(st *logstore.Stats) float64 { return float64(st.Size) }),
-	logGauge("log_files", "Log files.", func(st *logstore.Stats) float64 { return float64(st.Files) }),
-	logGauge("log_spare_files", "Emptied log files that are waiting to be reused.", func(st *logstore.Stats) float64 { return float64(st.Spares) }),
-	logGauge("log_damages", "Damaged locations found in the log since the daemon started, whether repaired or not.",
+	counter("log_stalls_total", "Flushes that took 100 ms or longer.", func(st *logstore.Stats) float64 { return float64(st.Stalls) }),
+	gauge("log_longest_flush_seconds", "The longest flush since the daemon started.", func(st *logstore.Stats) float64 { return st.LongestFlush.Seconds() }),
+	gauge("log_bytes", "Disk space of all log files, including preallocated and unused space.", func(st *logstore.Stats) float64 { return float64(st.Size) }),
+	gauge("log_files", "Log files.", func(st *logstore.Stats) float64 { return float64(st.Files) }),
+	gauge("log_spare_files", "Emptied log files that are waiting to be reused.", func(st *logstore.Stats) float64 { return float64(st.Spares) }),
+	gauge("log_damages", "Damaged locations found in the log since the daemon started, whether repaired or not.",
 		func(st *logstore.Stats) float64 { return float64(st.Damages) }),
-	logGauge("log_queue_tickets", "Appends that are queued for the next group commit.", func(st *logstore.Stats) float64 { return float64(st.Queued) }),
-	logGauge("log_queue_bytes", "Bytes of payload in appends that are queued or being written.",
+	gauge("log_queue_tickets", "Appends that are queued for the next group commit.", func(st *logstore.Stats) float64 { return float64(st.Queued) }),
+	gauge("log_queue_bytes", "Bytes of payload in appends that are queued or being written.",
 		func(st *logstore.Stats) float64 { return float64(st.QueuedBytes) }),
 }
 
-func reportGauge(name, help string, of func(*segmentd.Report) float64) snapshotMetric[segmentd.Report] {
-	return snapshotMetric[segmentd.Report]{metrics.NewGauge(name, help), of}
-}
-
-func reportCounter(name, help string, of func(*segmentd.Report) float64) snapshotMetric[segmentd.Report] {
-	return snapshotMetric[segmentd.Report]{metrics.NewCounter(name, help), of}
-}
-
 var reportMetrics = []snapshotMetric[segmentd.Report]{
-	reportGauge("capacity_bytes", "Disk space that this daemon may use.", func(r *segmentd.Report) float64 { return float64(r.Capacity) }),
-	reportGauge("live_bytes", "Bytes of live blocks, which can still be read.", func(r *segmentd.Report) float64 { return float64(r.Space.Live) }),
-	reportGauge("dead_bytes", "Bytes of obsolete data and headers, which garbage collection can reclaim.",
+	gauge("capacity_bytes", "Disk space that this daemon may use.", func(r *segmentd.Report) float64 { return float64(r.Capacity) }),
+	gauge("live_bytes", "Bytes of live blocks, which can still be read.", func(r *segmentd.Report) float64 { return float64(r.Space.Live) }),
+	gauge("dead_bytes", "Bytes of obsolete data and headers, which garbage collection can reclaim.",
 		func(r *segmentd.Report) float64 { return float64(r.Space.Dead) }),
-	reportGauge("reserved_bytes", "Space reserved for garbage collection and for records without data, such as trims.",
+	gauge("reserved_bytes", "Space reserved for garbage collection and for records without data, such as trims.",
 		func(r *segmentd.Report) float64 { return float64(r.Space.Reserved) }),
-	reportGauge("free_bytes", "Space that can be written without garbage collection.", func(r *segmentd.Report) float64 { return float64(r.Space.Free) }),
-	reportGauge("space_level", "How full the disk is: 0 normal, 1 accepts no new segments, 2 nearly full, 3 full and refusing writes.",
+	gauge("free_bytes", "Space that can be written without garbage collection.", func(r *segmentd.Report) float64 { return float64(r.Space.Free) }),
+	gauge("space_level", "How full the disk is: 0 normal, 1 accepts no new segments, 2 nearly full, 3 full and refusing writes.",
 		func(r *segmentd.Report) float64 { return float64(r.Space.Level) }),
-	reportGauge("index_blocks", "Data blocks in the in-memory index.", func(r *segmentd.Report) float64 { return float64(r.IndexBlocks) }),
-	reportGauge("index_bytes", "Memory used by the index: 12 bytes per block, plus its tables.",
+	gauge("index_blocks", "Data blocks in the in-memory index.", func(r *segmentd.Report) float64 { return float64(r.IndexBlocks) }),
+	gauge("index_bytes", "Memory used by the index: 12 bytes per block, plus its tables.",
 		func(r *segmentd.Report) float64 { return float64(r.IndexBytes) }),
-	reportGauge("segments", "Segments on this disk.", func(r *segmentd.Report) float64 { return float64(r.Hosted) }),
-	reportGauge("bad_blocks", "Blocks known to be damaged and not yet repaired.", badBlocks),
-	reportGauge("unmended_damages", "Damage not yet repaired: blocks, batch headers, and segments that have lost part of their log.",
+	gauge("segments", "Segments on this disk.", func(r *segmentd.Report) float64 { return float64(r.Hosted) }),
+	gauge("bad_blocks", "Blocks known to be damaged and not yet repaired.", badBlocks),
+	gauge("unmended_damages", "Damage not yet repaired: blocks, batch headers, and segments that have lost part of their log.",
 		func(r *segmentd.Report) float64 { return float64(r.Unmended) }),
-	reportGauge("hydration_left_bytes", "Estimated bytes still to be copied from peers to rebuild segments.",
+	gauge("hydration_left_bytes", "Estimated bytes still to be copied from peers to rebuild segments.",
 		func(r *segmentd.Report) float64 { p, _ := r.Pulls(); return float64(p.Left) }),
-	reportGauge("pull_bytes_per_second", "Rate at which segments are fetching data from their peers.",
+	gauge("pull_bytes_per_second", "Rate at which segments are fetching data from their peers.",
 		func(r *segmentd.Report) float64 { p, _ := r.Pulls(); return float64(p.Rate) }),
-	reportGauge("scrub_running", "1 while a scrub is running.", func(r *segmentd.Report) float64 { return metrics.Bool(r.Scrub.Running) }),
-	reportGauge("scrub_done_bytes", "Bytes read by the current scrub, or by the last one.", func(r *segmentd.Report) float64 { return float64(r.Scrub.Done) }),
-	reportGauge("scrub_left_bytes", "Bytes that the current scrub has yet to read.", func(r *segmentd.Report) float64 { return float64(r.Scrub.Left) }),
-	reportGauge("scrub_began_timestamp_seconds", "Unix time at which the current or last scrub began, or 0.",
+	gauge("scrub_running", "1 while a scrub is running.", func(r *segmentd.Report) float64 { return metrics.Bool(r.Scrub.Running) }),
+	gauge("scrub_done_bytes", "Bytes read by the current scrub, or by the last one.", func(r *segmentd.Report) float64 { return float64(r.Scrub.Done) }),
+	gauge("scrub_left_bytes", "Bytes that the current scrub has yet to read.", func(r *segmentd.Report) float64 { return float64(r.Scrub.Left) }),
+	gauge("scrub_began_timestamp_seconds", "Unix time at which the current or last scrub began, or 0.",
 		func(r *segmentd.Report) float64 { return unixSeconds(r.Scrub.Began) }),
-	reportGauge("scrub_interval_seconds", "Interval between scrubs; 0 if they run only on request.",
+	gauge("scrub_interval_seconds", "Interval between scrubs; 0 if they run only on request.",
 		func(r *segmentd.Report) float64 { return r.Scrub.Every.Seconds() }),
-	reportGauge("scrub_ended_timestamp_seconds", "Unix time at which the last scrub finished, or 0.",
+	gauge("scrub_ended_timestamp_seconds", "Unix time at which the last scrub finished, or 0.",
 		func(r *segmentd.Report) float64 { return unixSeconds(r.Scrub.Ended) }),
-	reportCounter("scrub_found_total", "Damaged locations found by scrubs, over the lifetime of the data directory.",
+	counter("scrub_found_total", "Damaged locations found by scrubs, over the lifetime of the data directory.",
 		func(r *segmentd.Report) float64 { return float64(r.Scrub.Found) }),
-	reportCounter("scrub_passes_total", "Completed scrubs, over the lifetime of the data directory.",
+	counter("scrub_passes_total", "Completed scrubs, over the lifetime of the data directory.",
 		func(r *segmentd.Report) float64 { return float64(r.Scrub.Passes) }),
 }
 

@@ -3,6 +3,7 @@ package advice
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -134,16 +135,12 @@ const maxNamedVolumes = 3
 func placementProblems(st metadata.Status) []metadata.Problem {
 	var all []metadata.Problem
 	names := make(map[metadata.Quorum][]string)
-	var quorums []metadata.Quorum
 	for _, vs := range st.Volumes {
 		if q := vs.Volume.Quorum; !vs.Volume.Deleting && placesMore(vs.Volume) {
-			if names[q] == nil {
-				quorums = append(quorums, q)
-			}
 			names[q] = append(names[q], vs.Volume.Name)
 		}
 	}
-	slices.SortFunc(quorums, func(a, b metadata.Quorum) int {
+	quorums := slices.SortedFunc(maps.Keys(names), func(a, b metadata.Quorum) int {
 		return cmp.Or(cmp.Compare(a.Copies, b.Copies), cmp.Compare(a.Write, b.Write), cmp.Compare(a.Read, b.Read))
 	})
 	for _, q := range quorums {

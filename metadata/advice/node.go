@@ -15,8 +15,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// This file describes what happens to the copies on a node that is failing or is being drained.
-
 // repairOf returns what is happening to the copies on a failing or draining node, or nil if the
 // status has no entry for it.
 func repairOf(st metadata.Status, id block.NodeID) *metadata.Repair {
@@ -260,7 +258,6 @@ func reduceAdvice(st metadata.Status, zone block.Zone) string {
 	return ""
 }
 
-// nodeProblems returns the problems of one node.
 func nodeProblems(st metadata.Status, n metadata.Node) (all []metadata.Problem) {
 	if n.Address == "" && n.Up {
 		all = append(all, nodeProblem(metadata.ProblemNodeNoAddress, n.ID, "has no address: another node has since registered the same one",

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
@@ -15,14 +16,9 @@ import (
 // command is suggested only if the service would accept it (L9).
 
 func join(ids []block.NodeID, sep string) string {
-	names := make([]string, len(ids))
-	for i, id := range ids {
-		names[i] = string(id)
-	}
-	return strings.Join(names, sep)
+	return strings.Join(sliceutil.Map(ids, func(id block.NodeID) string { return string(id) }), sep)
 }
 
-// nodesOf returns the nodes with these ids.
 func nodesOf(st metadata.Status, ids []block.NodeID) []metadata.Node {
 	return slices.DeleteFunc(slices.Clone(st.Nodes), func(n metadata.Node) bool { return !slices.Contains(ids, n.ID) })
 }
@@ -141,7 +137,6 @@ func obstacleClause(st metadata.Status, n metadata.Node) string {
 	return ""
 }
 
-// failedDiskAdvice returns the advice for a node whose disk has failed.
 func failedDiskAdvice(st metadata.Status, n metadata.Node) string {
 	switch why := doNotReplace(st, n); {
 	case n.Copies() == 0 && n.GivenUp:

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
@@ -138,10 +139,7 @@ func restoreAdvice(st metadata.Status, vs metadata.VolumeStatus, zone block.Zone
 		then = "; they rejoin their groups as soon as they are usable"
 	}
 	pending := slices.DeleteFunc(nodesOf(st, r.LeftOut), func(n metadata.Node) bool { return n.GivenUp })
-	var ids []block.NodeID
-	for _, n := range pending {
-		ids = append(ids, n.ID)
-	}
+	ids := sliceutil.Map(pending, func(n metadata.Node) block.NodeID { return n.ID })
 	zoneLost := zone != "" && !slices.ContainsFunc(st.Nodes, func(n metadata.Node) bool { return n.Zone == zone && n.Usable() })
 	switch {
 	case len(ids) > 0 && zoneLost:

@@ -9,7 +9,7 @@
 //   - Among all such choices, the result has the fewest unusable nodes, then the fewest that the
 //     gateway has failed to reach, then the fewest that share a machine in their zone (H10), and
 //     then the least load (protocol §2.1).
-//   - Untried nodes count as unreached if the others would not be a write quorum (L6).
+//   - Nodes that no probe has reached yet are avoided if the others would not be a write quorum (L6).
 //   - The same nodes produce the same choice, in whatever order they are given.
 //
 // Choose is a pure function.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
@@ -78,10 +79,7 @@ func Shortage(nodes []metadata.Node, q metadata.Quorum) (kind block.Kind, what, 
 	if len(spread) == 1 {
 		need = 0 // any zone will do, so no particular zone lacks nodes
 	}
-	var zones []string
-	for _, z := range zoneNames(nodes) {
-		zones = append(zones, describeZone(z, nodes, need))
-	}
+	zones := sliceutil.Map(zoneNames(nodes), func(z block.Zone) string { return describeZone(z, nodes, need) })
 	have := "there are no nodes yet"
 	if len(zones) > maxListed {
 		zones = append(zones[:maxListed], fmt.Sprintf("%d more zones", len(zones)-maxListed))

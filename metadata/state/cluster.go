@@ -78,7 +78,6 @@ func (cl *cluster) setLevel(c *pb.SetLevel) error {
 	}
 }
 
-// members holds the members of the metadata service.
 type members map[metadata.MemberID]metadata.Member
 
 func (ms members) upsertMember(c *pb.UpsertMember) error {

@@ -73,7 +73,6 @@ func (s *State) BeginAnew(at Index, lost []block.NodeID) {
 	s.restartLedger()
 }
 
-// groupKey identifies a group of a volume.
 type groupKey struct {
 	volume block.VolumeID
 	pg     block.PGIndex
@@ -490,7 +489,6 @@ func (vs *volumes) settleFor(c *pb.SettleFor, version uint32) error {
 // Recovered volumes get their most recent names (D8). A volume's segment descriptors may disagree
 // about its name, in which case the newest one wins.
 
-// descriptorName is the name of a volume in one of its segment descriptors.
 type descriptorName struct {
 	name    string
 	version metadata.ConfigVersion // the volume's version at the time; 0 if an older build wrote the descriptor

@@ -48,7 +48,6 @@ func (ns *nodes) endMaintenance(now uint64) {
 	}
 }
 
-// maintains reports whether any node is in maintenance.
 func (ns *nodes) maintains() bool {
 	for _, n := range ns.byID {
 		if n.maintained > 0 {

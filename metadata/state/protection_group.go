@@ -58,7 +58,6 @@ func (gs *groups) group(i block.PGIndex) *group {
 	return nil
 }
 
-// put adds a group.
 func (gs *groups) put(g *group) {
 	at, _ := slices.BinarySearchFunc(gs.pgs, g.index, byIndex)
 	gs.pgs = slices.Insert(gs.pgs, at, g)

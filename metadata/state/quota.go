@@ -22,7 +22,6 @@ type quota struct {
 	volumes int
 }
 
-// quotas holds the quotas of all owners.
 type quotas struct {
 	bounds  map[metadata.Owner]quota // only those that set a limit
 	volumes map[block.VolumeID]*Volume

@@ -136,12 +136,10 @@ func (o *recordWriter) put(r *pb.SnapshotRecord) {
 	_, o.err = o.w.Write(frame)
 }
 
-// sorted returns the nodes, sorted by number.
 func (ns *nodes) sorted() []*node {
 	return slices.SortedFunc(maps.Values(ns.byID), func(a, b *node) int { return cmp.Compare(a.number, b.number) })
 }
 
-// sorted returns the volumes, sorted by id.
 func (vs *volumes) sorted() []*Volume {
 	return slices.SortedFunc(maps.Values(vs.byID), func(a, b *Volume) int { return bytes.Compare(a.id[:], b.id[:]) })
 }

@@ -39,7 +39,6 @@ func (g *group) smaller() []uint8 {
 	return nil
 }
 
-// zoneOf returns the zone of one of the group's segments.
 func (g *group) zoneOf(seg segment) block.Zone { return g.volume.nodes.byNumber[seg.node].zone }
 
 // omitsZone reports whether the smaller set lacks exactly the segments of the given zone.

@@ -70,7 +70,6 @@ func (u *automation) expirePauses(now uint64) {
 	}
 }
 
-// anyPaused reports whether anything is paused.
 func (u *automation) anyPaused() bool { return u.repair > 0 || u.moves > 0 }
 
 // Paused returns the remaining time for which repairs of lost copies, and moves of other copies,

@@ -28,7 +28,6 @@ const recoveryGap = 1 << 20
 // peerProbeTimeout bounds the call that checks whether another member is alive.
 const peerProbeTimeout = 2 * time.Second
 
-// startMode is the mode in which a member starts.
 type startMode uint8
 
 const (
@@ -46,7 +45,6 @@ type startupState struct {
 	recoveredAlone bool
 }
 
-// mode returns the mode in which the member starts.
 func (b startupState) mode(cfg *Config) startMode {
 	empty := b.end == metadata.Position{}
 	switch {

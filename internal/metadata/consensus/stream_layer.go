@@ -338,7 +338,6 @@ func (a *authenticator) refuse(why error) {
 	}
 }
 
-// apiCredentials returns the transport credentials for the API port.
 func (a *authenticator) apiCredentials() credentials.TransportCredentials {
 	return access.Credentials(a.peers, a.turns, a.refuse)
 }

@@ -7,9 +7,8 @@
 //
 // Invariants:
 //   - The leader's memory starts empty in each leadership term.
-//
-// - Each command carries the epochs that its proposer saw, and is refused if they have changed. No
-// decision rests on the leader's local read alone (R4, T28).
+//   - Each command carries the epochs that its proposer saw, and is refused if they have changed. No
+//     decision rests on the leader's local read alone (R4, T28).
 //   - A member verifies that it still leads before a read that other processes act on. Unless a
 //     method says otherwise, that is up to its caller, package rpc.
 //

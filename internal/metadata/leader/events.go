@@ -74,7 +74,6 @@ func changedConditions(recorded []metadata.Event, now map[string]metadata.Event,
 	return events
 }
 
-// truncateEvent truncates text to fit into an event.
 func truncateEvent(text string) string {
 	if len(text) > maxEventText {
 		text = text[:maxEventText] + "…"

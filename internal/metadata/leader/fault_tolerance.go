@@ -43,7 +43,6 @@ func (ld *Leader) standing(v *repair.Volume, bad *unhealthy) metadata.Standing {
 	return all
 }
 
-// unhealthy holds the unhealthy nodes and copies.
 type unhealthy struct {
 	marks  state.Marks                                        // two sets of nodes: down, and otherwise in maintenance
 	behind map[block.VolumeID]map[block.PGIndex]metadata.Lack // copies that report being behind
@@ -95,7 +94,6 @@ func (ld *Leader) findUnhealthy(nodes []metadata.Node, missing map[block.Segment
 	return bad
 }
 
-// addBehind records a copy that is behind.
 func (bad *unhealthy) addBehind(s *state.State, r metadata.SegmentRef) {
 	l, there := s.LackOf(r)
 	if !there {

@@ -20,7 +20,6 @@ type memberHealth struct {
 	of map[metadata.MemberID]healthResult
 }
 
-// healthResult is the result of the health checks of one member.
 type healthResult struct {
 	at         time.Time // time of the last answer, or else of the first check
 	progressed time.Time // when it was last caught up or made progress
@@ -34,7 +33,6 @@ func (h *memberHealth) reset() {
 	h.of = make(map[metadata.MemberID]healthResult)
 }
 
-// recordCheck records that a check of a member is starting.
 func (h *memberHealth) recordCheck(id metadata.MemberID, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

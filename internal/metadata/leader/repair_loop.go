@@ -238,7 +238,6 @@ func (rl *repairLoop) restartLostTimer(id block.NodeID) {
 	rl.mu.watch.Keep(rl.now(), id)
 }
 
-// recordShutdown records a daemon's clean shutdown.
 func (rl *repairLoop) recordShutdown(node block.NodeID) {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()

@@ -160,7 +160,6 @@ func (m *memory) addHistory(id block.NodeID, past *state.Past) (silent time.Dura
 	return silent
 }
 
-// setSlow records which nodes have slow disks.
 func (m *memory) setSlow(slow map[block.NodeID]bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
