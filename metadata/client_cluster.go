@@ -11,6 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+	"github.com/sextantdisk/sextant/metadata/setting"
 )
 
 // Status returns the health of the whole cluster, with advice for each problem.
@@ -115,4 +116,107 @@ func (c *ClusterCalls) Upgrade(ctx context.Context) (level uint32, err error) {
 		}
 	}
 	return reply.GetLevel(), err
+}
+
+// BalancePlan is an estimate of the work needed to even out disk usage within each zone.
+type BalancePlan struct {
+	Disks  []DiskShare
+	Copies int // copies to move
+	Bytes  block.ByteCount
+	Lasts  time.Duration // expected duration under light client load
+}
+
+// DiskShare is a disk's current usage, and its expected usage after rebalancing.
+type DiskShare struct {
+	Node                    block.NodeID
+	Zone                    block.Zone
+	Capacity, Used, Becomes block.ByteCount
+}
+
+// Balance is the progress of rebalancing.
+type Balance struct {
+	Within int // allowed deviation of a disk from the mean, in percent of the mean; 0 if not rebalancing
+	Left   int // copies that have yet to move
+	Moving int // copies that are moving now, including those that move to free space
+	Why    string
+}
+
+// PlanBalance returns what Rebalance would do. Error kinds: Invalid, Version.
+func (c *ClusterCalls) PlanBalance(ctx context.Context, within int) (BalancePlan, error) {
+	return c.rebalance(ctx, &pb.RebalanceRequest{Within: uint32(within), Plan: true})
+}
+
+// Rebalance starts moving copies until every disk is within the given percentage of its zone's
+// mean. If within is 0, no further moves begin. Error kinds: Invalid, Version.
+func (c *ClusterCalls) Rebalance(ctx context.Context, within int) (BalancePlan, error) {
+	return c.rebalance(ctx, &pb.RebalanceRequest{Within: uint32(within)})
+}
+
+func (c *ClusterCalls) rebalance(ctx context.Context, r *pb.RebalanceRequest) (BalancePlan, error) {
+	reply, err := call(ctx, c.link, pb.MetadataClient.Rebalance, r)
+	return BalancePlan{
+		Disks: sliceutil.Map(reply.GetDisks(), func(d *pb.DiskShare) DiskShare {
+			return DiskShare{block.NodeID(d.GetNode()), block.Zone(d.GetZone()), block.ByteCount(d.GetCapacity()),
+				block.ByteCount(d.GetUsed()), block.ByteCount(d.GetBecomes())}
+		}),
+		Copies: int(reply.GetCopies()), Bytes: block.ByteCount(reply.GetBytes()), Lasts: time.Duration(reply.GetSeconds()) * time.Second,
+	}, err
+}
+
+// BalanceToPB converts a plan to its wire form.
+func BalanceToPB(p BalancePlan) *pb.RebalanceReply {
+	return &pb.RebalanceReply{
+		Disks: sliceutil.Map(p.Disks, func(d DiskShare) *pb.DiskShare {
+			return &pb.DiskShare{Node: string(d.Node), Zone: string(d.Zone), Capacity: uint64(d.Capacity), Used: uint64(d.Used), Becomes: uint64(d.Becomes)}
+		}),
+		Copies: uint32(p.Copies), Bytes: uint64(p.Bytes), Seconds: uint64(p.Lasts / time.Second),
+	}
+}
+
+// SettingInForce is a cluster setting with its current value.
+type SettingInForce struct {
+	setting.Setting
+	Value setting.Value
+	Text  string // the value, if Unit is Text
+}
+
+// SettingText is a setting's name and new value, as a user types them.
+type SettingText struct{ Name, Value string }
+
+// Settings returns all settings that the leader knows. Error kind: Version if the leader does not
+// support settings.
+func (c *ClusterCalls) Settings(ctx context.Context) ([]SettingInForce, error) {
+	reply, err := call(ctx, c.link, pb.MetadataClient.GetSettings, &pb.GetSettingsRequest{})
+	return sliceutil.Map(reply.GetSettings(), settingFromPB), err
+}
+
+// SetSettings applies the changes atomically, and returns all settings with their new values. Error
+// kinds: NotFound if there is no such setting; Invalid if a value is not allowed; Version if the
+// cluster version is below 5.
+func (c *ClusterCalls) SetSettings(ctx context.Context, changes []SettingText) ([]SettingInForce, error) {
+	reply, err := call(ctx, c.link, pb.MetadataClient.SetSettings,
+		&pb.SetSettingsRequest{Changes: sliceutil.Map(changes, func(t SettingText) *pb.SettingChange {
+			return &pb.SettingChange{Name: t.Name, Value: t.Value}
+		})})
+	return sliceutil.Map(reply.GetSettings(), settingFromPB), err
+}
+
+// SettingsToPB converts the current settings to their wire form.
+func SettingsToPB(values setting.Values, texts setting.Texts) *pb.SettingsReply {
+	all := sliceutil.Map(setting.All(), func(s *setting.Setting) *pb.Setting {
+		return &pb.Setting{
+			Name: s.Name, Unit: string(s.Unit), Value: uint64(values.Of(s)),
+			Standard: uint64(s.Standard), Least: uint64(s.Least), Most: uint64(s.Most), Meaning: s.Meaning,
+		}
+	})
+	return &pb.SettingsReply{Settings: append(all, sliceutil.Map(setting.Words(), func(w *setting.Word) *pb.Setting {
+		return &pb.Setting{Name: w.Name, Unit: string(setting.Text), Text: texts[w.Name], Meaning: w.Meaning}
+	})...)}
+}
+
+func settingFromPB(p *pb.Setting) SettingInForce {
+	return SettingInForce{Value: setting.Value(p.GetValue()), Text: p.GetText(), Setting: setting.Setting{
+		Name: p.GetName(), Unit: setting.Unit(p.GetUnit()),
+		Standard: setting.Value(p.GetStandard()), Least: setting.Value(p.GetLeast()), Most: setting.Value(p.GetMost()), Meaning: p.GetMeaning(),
+	}}
 }

@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -106,4 +107,134 @@ func SegmentRefsFromPB(ps []*pb.SegmentRef, limit int) ([]SegmentRef, error) {
 		return nil, block.Errorf(block.Invalid, "a message lists %d segments, more than the limit of %d", len(ps), limit)
 	}
 	return decodeAll((*decoder).segmentRef, ps)
+}
+
+// MemberToPB converts a member to its wire form.
+func MemberToPB(m Member) *pb.Member {
+	return &pb.Member{
+		Id: string(m.ID), Address: m.Address, RaftAddress: m.RaftAddress, Leader: m.Leader, Voter: m.Voter, Instance: IDToPB(m.Instance),
+		Condition: conditionToPB(m.Condition),
+	}
+}
+
+func conditionToPB(c Condition) *pb.MemberCondition {
+	if c == (Condition{}) {
+		return nil
+	}
+	return &pb.MemberCondition{
+		Applied: uint64(c.Applied), Free: uint64(c.Free), LongestWriteNs: uint64(c.LongestWrite), Knows: c.Knows,
+		SilentNs: uint64(c.Silent), Away: c.Away, Behind: uint64(c.Behind), StandsNs: uint64(c.Stands), CertificateDays: uint32(c.Certificate),
+	}
+}
+
+func conditionFromPB(p *pb.MemberCondition) Condition {
+	return Condition{
+		Applied: LogIndex(p.GetApplied()), Free: block.ByteCount(p.GetFree()), LongestWrite: time.Duration(p.GetLongestWriteNs()), Knows: p.GetKnows(),
+		Silent: time.Duration(p.GetSilentNs()), Away: p.GetAway(), Behind: LogIndex(p.GetBehind()),
+		Stands: time.Duration(p.GetStandsNs()), Certificate: int(p.GetCertificateDays()),
+	}
+}
+
+// MemberFromPB converts a member from its wire form.
+func MemberFromPB(p *pb.Member) (Member, error) { return decode((*decoder).member, p) }
+
+func (d *decoder) member(p *pb.Member) Member {
+	return Member{
+		ID: MemberID(p.GetId()), Address: p.GetAddress(), RaftAddress: p.GetRaftAddress(), Leader: p.GetLeader(), Voter: p.GetVoter(),
+		Instance: d.id("instance", p.GetInstance()), Condition: conditionFromPB(p.GetCondition()),
+	}
+}
+
+// ClusterInfoToPB converts a ClusterInfo to its wire form.
+func ClusterInfoToPB(i ClusterInfo) *pb.ClusterInfoReply {
+	return &pb.ClusterInfoReply{
+		Cluster: IDToPB(i.Cluster), Format: i.Format, Members: sliceutil.Map(i.Members, MemberToPB), Level: i.Level, Knows: i.Knows,
+		Condition: conditionToPB(i.Condition), ClockNs: timeToPB(i.Clock),
+	}
+}
+
+func (d *decoder) clusterInfo(p *pb.ClusterInfoReply) ClusterInfo {
+	return ClusterInfo{
+		Cluster: d.id("cluster", p.GetCluster()), Format: p.GetFormat(), Members: sliceutil.Map(p.GetMembers(), d.member),
+		Level: p.GetLevel(), Knows: p.GetKnows(), Condition: conditionFromPB(p.GetCondition()), Clock: timeFromPB(p.GetClockNs()),
+	}
+}
+
+// StatusToPB converts the cluster's status to its wire form.
+func StatusToPB(s Status) *pb.StatusReply {
+	return &pb.StatusReply{
+		Cluster: IDToPB(s.Cluster), Level: s.Level, Members: sliceutil.Map(s.Members, MemberToPB), Nodes: sliceutil.Map(s.Nodes, NodeToPB),
+		Volumes: sliceutil.Map(s.Volumes, volumeStatusToPB),
+		Damage: sliceutil.Map(s.Damage, func(d Damage) *pb.DamageReport {
+			return &pb.DamageReport{Node: string(d.Node), Segment: reportToPB(d.Segment)}
+		}),
+		Problems: sliceutil.Map(s.Problems, problemToPB), Warnings: sliceutil.Map(s.Warnings, problemToPB), Gateways: sliceutil.Map(s.Gateways, gatewayToPB),
+	}
+}
+
+func problemToPB(p Problem) *pb.Problem {
+	return &pb.Problem{
+		Subject: p.Subject, What: p.What, Todo: p.Do, Severe: p.Severe, Planned: p.Planned, Aside: p.Aside, Code: string(p.Code), Commands: p.Commands(),
+		RebuildInNs: uint64(p.Rebuild.In), RebuildObstacle: string(p.Rebuild.Obstacle), RebuildWhy: p.Rebuild.Why,
+	}
+}
+
+func problemFromPB(m *pb.Problem) Problem {
+	p := Problem{Subject: m.GetSubject(), What: m.GetWhat(), Do: m.GetTodo(), Severe: m.GetSevere(), Planned: m.GetPlanned(), Aside: m.GetAside()}
+	if m.GetCode() == "" {
+		p.Rebuild = legacyRebuild(p.Do)
+		return p
+	}
+	p.Code, p.commands = ProblemCode(m.GetCode()), strings.Join(m.GetCommands(), "\n")
+	p.Rebuild = Rebuild{In: time.Duration(m.GetRebuildInNs()), Obstacle: Obstacle(m.GetRebuildObstacle()), Why: m.GetRebuildWhy()}
+	return p
+}
+
+func (d *decoder) status(p *pb.StatusReply) Status {
+	return Status{
+		Cluster: d.id("cluster", p.GetCluster()), Level: p.GetLevel(), Members: sliceutil.Map(p.GetMembers(), d.member),
+		Nodes: sliceutil.Map(p.GetNodes(), d.node), Volumes: sliceutil.Map(p.GetVolumes(), d.volumeStatus),
+		Damage: sliceutil.Map(p.GetDamage(), func(p *pb.DamageReport) Damage {
+			return Damage{Node: block.NodeID(p.GetNode()), Segment: d.segmentReport(p.GetSegment())}
+		}),
+		Problems: sliceutil.Map(p.GetProblems(), problemFromPB), Warnings: sliceutil.Map(p.GetWarnings(), problemFromPB),
+		Gateways: sliceutil.Map(p.GetGateways(), gatewayFromPB),
+	}
+}
+
+// EventToPB converts an event to its wire form.
+func EventToPB(e Event) *pb.Event {
+	return &pb.Event{AtNs: e.At.UnixNano(), Subject: e.Subject, What: e.What, Code: string(e.Code)}
+}
+
+// EventFromPB converts an event from its wire form.
+func EventFromPB(p *pb.Event) Event {
+	return Event{At: time.Unix(0, p.GetAtNs()), Subject: p.GetSubject(), What: p.GetWhat(), Code: EventCode(p.GetCode())}
+}
+
+func volumeStatusToPB(v VolumeStatus) *pb.VolumeStatus {
+	p := &pb.VolumeStatus{
+		Volume: VolumeToPB(v.Volume), Unhealthy: sliceutil.Map(v.Unhealthy, HealthToPB),
+		UnhealthyTotal: uint32(v.UnhealthyTotal), Counters: withTraffic(v.Counters, v.Traffic),
+		Changes: sliceutil.Map(v.Changes, changeToPB), ChangesTotal: uint32(v.ChangesTotal),
+		Reduced: sliceutil.Map(v.Reduced, reducedToPB), ReducedTotal: uint32(v.ReducedTotal),
+	}
+	if s := v.Standing; s != nil {
+		reserve := int32(s.Reserve)
+		p.Reserve, p.AfterZone, p.Lacking = &reserve, int32(s.AfterZone), uint32(s.Lacking)
+	}
+	return p
+}
+
+func (d *decoder) volumeStatus(p *pb.VolumeStatus) VolumeStatus {
+	v := VolumeStatus{
+		Volume: d.volume(p.GetVolume()), Unhealthy: sliceutil.Map(p.GetUnhealthy(), d.segmentHealth), UnhealthyTotal: int(p.GetUnhealthyTotal()),
+		Changes: sliceutil.Map(p.GetChanges(), d.change), ChangesTotal: int(p.GetChangesTotal()),
+		Reduced: sliceutil.Map(p.GetReduced(), reducedFromPB), ReducedTotal: int(p.GetReducedTotal()),
+	}
+	v.Counters, v.Traffic = withoutTraffic(p.GetCounters())
+	if p.Reserve != nil {
+		v.Standing = &Standing{Reserve: int(p.GetReserve()), AfterZone: int(p.GetAfterZone()), Lacking: int(p.GetLacking())}
+	}
+	return v
 }
