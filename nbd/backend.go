@@ -196,9 +196,8 @@ func (r *Request) CompleteLater(err error) { r.owner.complete(r, err, true) }
 func (r *Request) HungUp() bool { return r.owner.hungUp() }
 
 // Cut reports whether the server has closed the connection that r came from. A device must call Cut
-// just before it assigns r its place in the request order, under the lock that guards that order.
-// If Cut returns true, the device must discard r and complete it with kind Closed (A6). Cut is
-// cheap.
+// just before it fixes the order of r among other requests, under the lock that guards that order.
+// If Cut returns true, the device must discard r and complete it with kind Closed (A6). Cut is cheap.
 func (r *Request) Cut() bool { return r.owner.wasCut() }
 
 // Conn returns the connection that r came from. The result can be compared with ==, and stays valid

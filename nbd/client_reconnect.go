@@ -3,8 +3,6 @@ package nbd
 import (
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/takeover"
@@ -116,15 +114,10 @@ func (c *conn) Expel() { c.cut() }
 // idleTime returns the time since the last packet from the client's machine. known is false for a
 // Unix socket, which has no remote machine, and whose close is visible immediately.
 func (c *conn) idleTime() (quiet time.Duration, known bool) {
-	c.control(func(fd int) {
-		if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-			quiet, known = time.Duration(min(info.Last_ack_recv, info.Last_data_recv))*time.Millisecond, true
-		}
-	})
-	return quiet, known
+	info, known := c.tcpInfo()
+	return time.Duration(min(info.Last_ack_recv, info.Last_data_recv)) * time.Millisecond, known
 }
 
-// forgetClientLocked forgets a connection that has ended.
 func (s *Server) forgetClientLocked(c *conn) {
 	if s.mu.clients[c.key] == c {
 		delete(s.mu.clients, c.key)

@@ -25,15 +25,14 @@ var (
 
 // conn is one client connection, from accept to close.
 type conn struct {
-	srv      *Server
-	nc       net.Conn
-	stream   net.Conn        // carries the protocol: nc, or TLS on top of it
-	raw      syscall.RawConn // nc's socket; nil if nc is not a socket
-	accepted time.Time
-	phase    phase     // guarded by Server.mu
-	key      clientKey // guarded by Server.mu
-	// attachment is guarded by Server.mu.
-	attachment string
+	srv        *Server
+	nc         net.Conn
+	stream     net.Conn        // carries the protocol: nc, or TLS on top of it
+	raw        syscall.RawConn // nc's socket; nil if nc is not a socket
+	accepted   time.Time
+	phase      phase     // guarded by Server.mu
+	key        clientKey // guarded by Server.mu
+	attachment string    // guarded by Server.mu
 	// party is who the client is, and displaced is its history of replacing a live connection of
 	// the same name. A named client's new connection inherits displaced from its previous one. Both
 	// are guarded by Server.mu.
@@ -98,7 +97,6 @@ func newConn(s *Server, nc net.Conn) *conn {
 	return c
 }
 
-// remoteAddr returns the peer's address, for logs.
 func (c *conn) remoteAddr() string { return c.nc.RemoteAddr().String() }
 
 // local reports whether the client uses a Unix socket.
@@ -194,7 +192,6 @@ func (c *conn) kick() {
 	}
 }
 
-// requestDone decrements active, and closes drained at zero.
 func (c *conn) requestDone() {
 	if c.active.Add(-1) == 0 {
 		close(c.drained)
@@ -224,10 +221,7 @@ func (c *conn) cut() bool {
 func (c *conn) closeGracefully(why error) {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeMax)
 	defer cancel()
-	if err := c.w.Drain(ctx); err != nil {
-		return
-	}
-	if !errors.Is(why, errDisconnected) && !errors.Is(why, errStopping) {
+	if c.w.Drain(ctx) != nil || !errors.Is(why, errDisconnected) && !errors.Is(why, errStopping) {
 		return
 	}
 	c.linger()

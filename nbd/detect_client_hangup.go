@@ -72,13 +72,20 @@ func (c *conn) closed() bool {
 
 // received returns the bytes that the kernel has received on the connection, whether read or not,
 // or 0 if that is unknown.
-func (c *conn) received() (n int64) {
+func (c *conn) received() int64 {
+	info, _ := c.tcpInfo()
+	return int64(info.Bytes_received)
+}
+
+// tcpInfo returns the kernel's statistics of the connection. They are zero unless it is an open TCP
+// socket.
+func (c *conn) tcpInfo() (info unix.TCPInfo, known bool) {
 	c.control(func(fd int) {
-		if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-			n = int64(info.Bytes_received)
+		if got, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			info, known = *got, true
 		}
 	})
-	return n
+	return info, known
 }
 
 // receiveBufferSize returns the size of the kernel's receive buffer, or 0 if that is unknown. The

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -168,7 +169,6 @@ func (h *handshake) structuredReply(data []byte) {
 	h.reply(optStructuredReply, repAck, nil)
 }
 
-// reply queues an option reply.
 func (h *handshake) reply(opt option, typ replyType, data []byte) {
 	h.out = appendOptionReply(h.out, opt, typ, data)
 }
@@ -203,15 +203,7 @@ func (h *handshake) callBackend(limit time.Duration, fn func(context.Context) er
 // validString reports whether p is a valid NBD string: UTF-8 without NUL, and at most nameBytesMax
 // bytes long.
 func validString(p []byte) bool {
-	if len(p) > nameBytesMax || !utf8.Valid(p) {
-		return false
-	}
-	for _, b := range p {
-		if b == 0 {
-			return false
-		}
-	}
-	return true
+	return len(p) <= nameBytesMax && utf8.Valid(p) && !slices.Contains(p, 0)
 }
 
 // clip converts s to a valid NBD string of at most n bytes.

@@ -91,7 +91,6 @@ func (h *handshake) info(data []byte) {
 	h.describe(optInfo, e, infos)
 }
 
-// lookUp describes an export without opening it.
 func (h *handshake) lookUp(name string) (Export, error) {
 	var e Export
 	err := h.callBackend(h.srv.cfg.HandshakeTimeout, func(ctx context.Context) (err error) {
@@ -305,12 +304,7 @@ type queries struct {
 
 // matches reports whether the queries select base:allocation. Without queries, LIST selects all
 // contexts, and SET selects none.
-func (q queries) matches(set bool) bool {
-	if set {
-		return q.exact
-	}
-	return q.exact || q.prefix || q.count == 0
-}
+func (q queries) matches(set bool) bool { return q.exact || !set && (q.prefix || q.count == 0) }
 
 // parseQueries parses p. If p is malformed, problem is the error reply to send; otherwise it is 0.
 func parseQueries(p []byte) (q queries, problem replyType) {

@@ -78,7 +78,7 @@ func sameMachine(a, b net.Conn) bool {
 // will be.
 func (p *priorConn) done() bool {
 	c := p.conn
-	if c.readEnded.Load() || c.counter.bytesRead.Load() > p.upTo || p.stalled() { // it reads on only after handling earlier requests
+	if c.readEnded.Load() || c.counter.bytesRead.Load() > p.upTo || p.stalled() { // reading past upTo shows that earlier requests were handled
 		return true
 	}
 	if held := c.waitedAt.Load(); held != 0 && time.Since(c.accepted)-time.Duration(held) < settleTime {

@@ -24,7 +24,6 @@ type reader struct {
 	r, w int // buf[r:w] has been read but not yet consumed
 }
 
-// buffered returns the number of bytes that were read but not yet consumed.
 func (d *reader) buffered() int { return d.w - d.r }
 
 // resize changes the buffer's size to n, which must be enough for the buffered bytes.

@@ -81,10 +81,9 @@ func (t *task) findHoles(data []byte, wanted bool) {
 	pos := 0
 	zero := byteRange{}
 	flush := func() {
-		switch {
-		case wanted && zero.end-zero.start >= holeMin && len(t.holes) < holesMax:
+		if wanted && zero.end-zero.start >= holeMin && len(t.holes) < holesMax {
 			t.holes = append(t.holes, zero)
-		default:
+		} else {
 			clear(data[zero.start:zero.end])
 		}
 	}
@@ -193,8 +192,7 @@ func appendExtent(p []byte, n block.ByteCount, flags uint32) []byte {
 	return binary.BigEndian.AppendUint32(p, flags)
 }
 
-func statusFlags(x Extent) uint32 {
-	f := uint32(0)
+func statusFlags(x Extent) (f uint32) {
 	if x.Hole {
 		f |= statusHole
 	}
@@ -235,27 +233,15 @@ const (
 	ESHUTDOWN Errno = 108
 )
 
+var errnoNames = map[Errno]string{
+	OK: "OK", EPERM: "EPERM", EIO: "EIO", ENOMEM: "ENOMEM", EINVAL: "EINVAL", ENOSPC: "ENOSPC",
+	EOVERFLOW: "EOVERFLOW", ENOTSUP: "ENOTSUP", ESHUTDOWN: "ESHUTDOWN",
+}
+
 // String returns the name that the specification uses.
 func (e Errno) String() string {
-	switch e {
-	case OK:
-		return "OK"
-	case EPERM:
-		return "EPERM"
-	case EIO:
-		return "EIO"
-	case ENOMEM:
-		return "ENOMEM"
-	case EINVAL:
-		return "EINVAL"
-	case ENOSPC:
-		return "ENOSPC"
-	case EOVERFLOW:
-		return "EOVERFLOW"
-	case ENOTSUP:
-		return "ENOTSUP"
-	case ESHUTDOWN:
-		return "ESHUTDOWN"
+	if name, known := errnoNames[e]; known {
+		return name
 	}
 	return fmt.Sprintf("errno(%d)", uint32(e))
 }
@@ -277,10 +263,8 @@ func errnoOf(err error) Errno {
 	return EIO
 }
 
-// closesConn reports whether err closes the connection without a reply (trap T32). When this
-// gateway has lost the volume to another, an unacknowledged write has neither succeeded nor failed,
-// because it may still take effect. The client gets no result, so it reconnects and resends the
-// request.
+// closesConn reports whether err closes the connection without a reply, because this gateway has
+// lost the volume; see Request.Complete (T32).
 func closesConn(err error) bool {
 	if err == nil {
 		return false

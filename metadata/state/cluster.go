@@ -18,7 +18,7 @@ type cluster struct {
 	id      block.ClusterID // zero until it is committed
 	level   uint32
 	applied Index
-	seconds uint64 // committed time, the replicated clock (H23); see below
+	seconds uint64 // committed time, the replicated clock (H23)
 	stores  bool   // the cluster has a backup store
 	// ledger holds the backup records. It is nil below record.Level.
 	ledger *ledger.Ledger

@@ -20,20 +20,9 @@
 //   - A member never discards entries that it has applied; it stops instead (D9, log_truncation_guard.go).
 //   - A data directory belongs to one member of one cluster, and to one process at a time.
 //
-// Node.Close waits for all goroutines. They are:
-//   - those of Raft, its transport and the API;
-//   - one that accepts connections on the Raft port, and one for each handshake there;
-//   - one that tracks leadership changes;
-//   - one for each leadership term, which prepares the term and then runs Application.Lead;
-//   - one that sends this member's addresses to the leader;
-//   - one that passes other members' requests to Raft, and one for each candidate that calls from a
-//     new address;
-//   - one that waits for the vote gate to open and, until then, one for each other member, which
-//     asks where its log ends;
-//   - one that persists the applied index;
-//   - one that watches for callers from another cluster;
-//   - one for each proposal, because its caller may give up first;
-//   - during a leadership check, one for each other voter.
+// Node.Close waits for all goroutines: those of Raft, its transport and the API, the loops that
+// Node.start starts, and one for each leadership term, proposal, handshake and heartbeat of a
+// leadership check.
 //
 // The FSM's lock is not held during I/O. The vote gate's lock is never held together with another.
 package consensus
