@@ -2,6 +2,7 @@ package clock_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -141,5 +142,35 @@ func TestEveryRepeatsUntilTheContextEnds(t *testing.T) {
 	})
 	if calls < 3 {
 		t.Errorf("Every returned after %d calls, before the context ended", calls)
+	}
+}
+
+func TestWaitAndSleepOrWakeEndEarly(t *testing.T) {
+	f, wake := clock.NewFake(time.Unix(0, 0)), make(chan struct{})
+	close(wake)
+	if !clock.SleepOrWake(t.Context(), f, time.Hour, wake) {
+		t.Error("SleepOrWake returned false after a wake-up")
+	}
+	if err := clock.Wait(t.Context(), f, 0); err != nil {
+		t.Errorf("Wait after its timer fired: %v", err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := clock.Wait(ctx, f, time.Hour); !errors.Is(err, context.Canceled) || f.Running() != 0 {
+		t.Errorf("Wait with a canceled context: %v, and %d timers still run", err, f.Running())
+	}
+}
+
+func TestWithTimeoutFollowsItsClock(t *testing.T) {
+	f := clock.NewFake(time.Unix(0, 0))
+	ctx, cancel := clock.WithTimeout(t.Context(), f, time.Minute)
+	defer cancel()
+	if f.Advance(time.Minute - 1); f.Running() != 1 || ctx.Err() != nil {
+		t.Fatal("the timeout came early")
+	}
+	f.Advance(1)
+	<-ctx.Done()
+	if err := context.Cause(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the cause is %v", err)
 	}
 }
