@@ -123,9 +123,9 @@ func TestRuleClock(t *testing.T) {
 
 // scripts/test-system skips the race detector for some packages, so they must really be pure.
 func TestPackagesWithoutRaceDetectorArePure(t *testing.T) {
-	_, list, found := strings.Cut(readFile(t, "scripts/test-system"), "\npure=(")
+	_, list, found := strings.Cut(readFile(t, "scripts/test-system"), "\nslow=(")
 	if list, _, _ = strings.Cut(list, ")"); !found || list == "" {
-		t.Fatal("scripts/test-system has no list of pure packages")
+		t.Fatal("scripts/test-system has no list of slow packages")
 	}
 	for _, pkg := range strings.Fields(list) {
 		if !table[strings.TrimPrefix(pkg, "./")].pure {
