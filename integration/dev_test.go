@@ -4,6 +4,7 @@ package integration
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -45,8 +46,23 @@ func startDev(tb testing.TB) (d *cluster.Daemon, uri func() string) {
 	return d, func() string { return "nbd://" + d.Addr("nbd") + "/default" }
 }
 
-// mustBeReady checks that a daemon starts within the limit. It takes the best of three attempts,
-// because the machine may be busy with other tests.
+// schedulerTimes returns how long the threads of a process have run, and how long they have waited
+// for a CPU. Both are 0 if the kernel does not keep these statistics.
+func schedulerTimes(pid int) (ran, queued time.Duration) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
+	for _, path := range threads {
+		var r, q time.Duration
+		text, _ := os.ReadFile(path) // a thread that has exited counts as 0
+		if _, err := fmt.Sscan(string(text), &r, &q); err == nil {
+			ran, queued = ran+r, queued+q
+		}
+	}
+	return ran, queued
+}
+
+// mustBeReady checks that a daemon starts within the limit. Time that it spent waiting for a CPU does
+// not count, provided that its own CPU time is within the limit. Other tests may also keep the disk
+// busy, so the best of three attempts counts.
 func mustBeReady(tb testing.TB, d *cluster.Daemon, within time.Duration) {
 	tb.Helper()
 	for range 3 {
@@ -55,8 +71,9 @@ func mustBeReady(tb testing.TB, d *cluster.Daemon, within time.Duration) {
 			tb.Fatal(err)
 		}
 		took := time.Since(start)
-		tb.Logf("ready after %v", took)
-		if took <= within {
+		ran, queued := schedulerTimes(d.Pid())
+		tb.Logf("ready after %v; its threads ran for %v, and waited %v for a CPU", took, ran, queued)
+		if took <= within || max(took-queued, ran) <= within {
 			return
 		}
 	}

@@ -8,9 +8,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/ports"
@@ -43,7 +45,23 @@ func newMember(t *testing.T, answer func(call int) error) *member {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &member{addr: l.Addr().String()}
+	return serveMember(t, l, l.Addr().String(), answer)
+}
+
+// memNetwork connects clients to members in memory, so that a test can run on synctest's clock.
+type memNetwork map[string]*bufconn.Listener
+
+func (n memNetwork) newMember(t *testing.T, addr string, answer func(call int) error) *member {
+	n[addr] = bufconn.Listen(64 << 10)
+	return serveMember(t, n[addr], addr, answer)
+}
+
+func (n memNetwork) dial(ctx context.Context, addr string) (net.Conn, error) {
+	return n[addr].DialContext(ctx)
+}
+
+func serveMember(t *testing.T, l net.Listener, addr string, answer func(call int) error) *member {
+	m := &member{addr: addr}
 	m.mu.answer = answer
 	g := grpc.NewServer(grpc.WaitForHandlers(true), grpc.UnaryInterceptor(m.exchange))
 	pb.RegisterMetadataServer(g, m)
@@ -158,12 +176,15 @@ func TestClientLeavesAMemberThatHangs(t *testing.T) {
 
 // TestHungMemberIsTriedLast checks that the client avoids a hung leader. The other members elect a
 // new one only once they get calls (D8), and until then they may still name the hung one.
-func TestHungMemberIsTriedLast(t *testing.T) {
-	const attempt = 500 * time.Millisecond // long enough for the live member to answer on a busy machine
-	over := make(chan struct{})
-	hung := newMember(t, func(int) error { <-over; return nil })
+func TestHungMemberIsTriedLast(t *testing.T) { synctest.Test(t, testHungMemberIsTriedLast) }
+
+func testHungMemberIsTriedLast(t *testing.T) {
+	const attempt = 500 * time.Millisecond
+	network, over := memNetwork{}, make(chan struct{})
+	opts := metadata.Options{Attempt: attempt, Dialer: network.dial}
+	hung := network.newMember(t, "127.0.0.1:1", func(int) error { <-over; return nil })
 	t.Cleanup(func() { close(over) })
-	live := newMember(t, func(call int) error {
+	live := network.newMember(t, "127.0.0.1:2", func(call int) error {
 		switch {
 		case call < 4:
 			return &metadata.Redirect{Leader: hung.addr, Reason: "does not lead"}
@@ -172,11 +193,11 @@ func TestHungMemberIsTriedLast(t *testing.T) {
 		}
 		return nil
 	})
-	c := dial(t, metadata.Options{Attempt: attempt}, hung.addr, live.addr)
+	c := dial(t, opts, hung.addr, live.addr)
 	if _, err := c.Volumes(t.Context()); err != nil || hung.calls() != 1 {
 		t.Errorf("the hung member was asked %d times; %v", hung.calls(), err)
 	}
-	c = dial(t, metadata.Options{Attempt: attempt}, hung.addr, live.addr)
+	c = dial(t, opts, hung.addr, live.addr)
 	ctx, cancel := context.WithTimeout(t.Context(), attempt) // a short deadline, like that of a lease renewal
 	defer cancel()
 	if _, err := c.Volumes(ctx); err == nil {
