@@ -25,6 +25,9 @@ const (
 	maxCachedPieces = 1 << 20
 	// storeRetryTimeout is how long a request is retried. It is longer than any caller waits (B5).
 	storeRetryTimeout = 2 * time.Minute
+	// closeTimeout is how long Close waits for canceled requests. A system call on a hung mount cannot
+	// be canceled.
+	closeTimeout = time.Second
 )
 
 // Config configures an Origin.
@@ -59,11 +62,17 @@ func New(cfg Config, of metadata.Origin) *Origin {
 	return o
 }
 
-// Close cancels all reads and waits for them to end.
+// Close cancels all reads and waits for them to end, but at most for closeTimeout. A read that ends
+// later touches only its own buffers.
 func (o *Origin) Close() {
 	o.cancel()
-	o.tasks.Wait()
-	o.scope.Release()
+	running, ended := context.WithCancel(context.Background())
+	go func() {
+		defer ended()
+		o.tasks.Wait()
+		o.scope.Release()
+	}()
+	clock.Sleep(running, o.cfg.Clock, closeTimeout)
 }
 
 func (o *Origin) view(ctx context.Context) (*view.View, error) {
@@ -110,15 +119,18 @@ func (o *Origin) retryIfPackMissing(do func() error) error {
 }
 
 // Groups returns the groups that may have data.
-func (o *Origin) Groups(ctx context.Context) (all []block.PGIndex, err error) {
-	err = o.retryIfPackMissing(func() error {
-		v, err := o.view(ctx)
+func (o *Origin) Groups(ctx context.Context) ([]block.PGIndex, error) {
+	var all []block.PGIndex
+	if err := o.await(ctx, func() error {
+		v, err := o.view(o.ctx)
 		if err == nil {
 			all, err = v.Groups()
 		}
 		return err
-	})
-	return all, err
+	}); err != nil {
+		return nil, err
+	}
+	return all, nil
 }
 
 // Data returns the parts of a block range that have data.
@@ -162,24 +174,29 @@ func (o *Origin) ReadCached(ctx context.Context, g block.PGIndex, first block.In
 	return read, nil
 }
 
-// read runs a read in its own goroutine and buffer. If ctx ends, read returns, but the requests to
-// the store continue, because other reads may be waiting for the same chunks.
+// read runs a read with its own buffer, because the read may outlast the call.
 func (o *Origin) read(ctx context.Context, g block.PGIndex, to []byte, read func(x *view.Index, buf []byte) error) error {
-	buf, done := make([]byte, len(to)), make(chan error, 1)
-	o.tasks.Go(func() {
-		done <- o.retryIfPackMissing(func() error {
-			x, err := o.index(o.ctx, g)
-			if err != nil {
-				return err
-			}
-			return read(x, buf)
-		})
+	buf := make([]byte, len(to))
+	err := o.await(ctx, func() error {
+		x, err := o.index(o.ctx, g)
+		if err != nil {
+			return err
+		}
+		return read(x, buf)
 	})
+	if err == nil {
+		copy(to, buf)
+	}
+	return err
+}
+
+// await runs do in its own goroutine. If ctx ends, await returns, but the requests to the store
+// continue, because other reads may be waiting for the same chunks.
+func (o *Origin) await(ctx context.Context, do func() error) error {
+	done := make(chan error, 1)
+	o.tasks.Go(func() { done <- o.retryIfPackMissing(do) })
 	select {
 	case err := <-done:
-		if err == nil {
-			copy(to, buf)
-		}
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
