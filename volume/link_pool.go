@@ -40,6 +40,9 @@ type Pool struct {
 
 	asked atomic.Pointer[[]block.NodeID] // nodes that the metadata service cannot hear from; see reachability
 
+	// ringBytes is what the rings of all volumes hold, and ringVolumes is how many volumes hold any.
+	ringBytes, ringVolumes atomic.Int64
+
 	ackTasks sync.WaitGroup // the goroutines of mu.ackReaders, which outlive those of the links
 
 	mu struct {

@@ -334,7 +334,10 @@ const (
 	// maxRingBytes limits the committed records that all groups of a volume together keep for
 	// members that lag (R5, B6). While a daemon is down, every group that is written keeps some.
 	maxRingBytes = 256 * block.MiB
-	// ringLimitInterval is how often that limit is enforced.
+	// maxPoolRingBytes limits them for all volumes of a gateway. While the backup store is down, every
+	// volume that is written keeps some (K6).
+	maxPoolRingBytes = block.GiB
+	// ringLimitInterval is how often these limits are enforced.
 	ringLimitInterval = 500 * time.Millisecond
 )
 
@@ -356,16 +359,17 @@ func (g *group) updateRingActiveLocked() {
 	}
 }
 
-// limitRings divides maxRingBytes among the groups that keep recent records in memory, and makes
+// limitRings divides ringAllowance among the groups that keep recent records in memory, and makes
 // them free the records beyond their share. A member that lacks those records catches up from a
 // peer (R8). A group that starts to keep records between two calls uses the limit that it was last
 // given.
 func (v *Volume) limitRings(b *outbox) {
-	keeping := block.ByteCount(v.activeRings.Load())
+	keeping, held := block.ByteCount(v.activeRings.Load()), block.ByteCount(0)
+	defer func() { v.setRingBytes(held) }()
 	if keeping <= 0 {
 		return
 	}
-	limit := min(pg.RingLimit, maxRingBytes/keeping)
+	limit := min(pg.RingLimit, v.ringAllowance()/keeping)
 	v.groups.each(func(g *group) {
 		if !g.ringActive.Load() {
 			return
@@ -379,5 +383,22 @@ func (v *Volume) limitRings(b *outbox) {
 		if g.mu.machine.RingBytes() > limit {
 			g.stepLocked(b, pg.Input{Kind: pg.Tick})
 		}
+		held += g.mu.machine.RingBytes()
 	})
+}
+
+// ringAllowance returns how much the volume's rings may hold: what the other volumes leave of
+// maxPoolRingBytes, but at least an equal share.
+func (v *Volume) ringAllowance() block.ByteCount {
+	p := v.cfg.Pool
+	others := block.ByteCount(p.ringBytes.Load()) - v.ringBytes
+	share := maxPoolRingBytes / block.ByteCount(max(1, p.ringVolumes.Load()))
+	return min(maxRingBytes, max(share, maxPoolRingBytes-min(others, maxPoolRingBytes)))
+}
+
+// setRingBytes updates the pool's sums with what the volume's rings hold.
+func (v *Volume) setRingBytes(n block.ByteCount) {
+	v.cfg.Pool.ringBytes.Add(int64(n) - int64(v.ringBytes))
+	v.cfg.Pool.ringVolumes.Add(int64(min(n, 1)) - int64(min(v.ringBytes, 1)))
+	v.ringBytes = n
 }

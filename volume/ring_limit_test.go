@@ -78,3 +78,41 @@ func TestB6AllRingsTogetherAreBounded(t *testing.T) {
 		t.Errorf("%d groups keep %v", n, held())
 	}
 }
+
+// The volumes of a gateway share maxPoolRingBytes. One that holds little does not reduce the others' part.
+func TestB6RingsOfAllVolumesAreBounded(t *testing.T) {
+	fake := clock.NewFake(time.Unix(1000, 0))
+	buf := slab.Get(int(block.MaxRecordBytes))
+	defer buf.Release()
+	buf.Bytes()[0] = 1
+	pool := scriptedVolume(t, fake, time.Hour).cfg.Pool
+	var all []*scripted
+	add := func(volumes, records int) (held block.ByteCount) {
+		for range volumes {
+			v := scriptedVolume(t, fake, time.Hour)
+			v.cfg.Pool = pool
+			s, table := laggingGroup(t, v, fake, records, buf), make([]atomic.Pointer[group], 1)
+			table[0].Store(s.group)
+			v.groups.slots.Store(&table)
+			all = append(all, s)
+		}
+		for range 2 {
+			held = 0
+			for _, s := range all {
+				var b outbox
+				s.group.v.limitRings(&b)
+				b.run()
+				held += s.mu.machine.RingBytes()
+			}
+		}
+		return held
+	}
+	const records = 240 // 60 MiB
+	add(30, 1)
+	if held := add(8, records); held < 8*records*block.MaxRecordBytes {
+		t.Errorf("the rings hold only %v, although the gateway has room", held)
+	}
+	if held := add(24, records); held > maxPoolRingBytes || held < maxPoolRingBytes/2 {
+		t.Errorf("the rings hold %v, want up to %v", held, maxPoolRingBytes)
+	}
+}

@@ -48,6 +48,7 @@ func (t *ticker) takeAll() []*group {
 func (v *Volume) tickLoop() {
 	timer := v.cfg.Pool.cfg.Clock.NewTimer(tickFast)
 	defer timer.Stop()
+	defer v.setRingBytes(0)
 	var b outbox
 	shared, quiet := v.now(), time.Duration(0)
 	for {

@@ -85,8 +85,9 @@ type Volume struct {
 	pending     admission
 	limiter     rateLimiter
 	timedOut    timedOutWrites
-	encryptor   *encryptor   // nil if the volume is not encrypted
-	activeRings atomic.Int64 // groups that keep recent records in memory
+	encryptor   *encryptor      // nil if the volume is not encrypted
+	activeRings atomic.Int64    // groups that keep recent records in memory
+	ringBytes   block.ByteCount // what they held at the last limitRings; used only by tickLoop
 	hedgeBudget hedgeBudget
 	ticker      ticker
 	counters    Counters

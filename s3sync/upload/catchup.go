@@ -114,8 +114,9 @@ func (s *session) feed(f func()) error {
 			s.mu.Unlock()
 			return context.Canceled
 		}
-		if s.waitingLocked() <= s.a.cfg.Uplink.WaitingBytes/2 {
+		if !s.a.exceeds(s.countLocked(), 2) {
 			f()
+			s.countLocked()
 			s.mu.Unlock()
 			return nil
 		}

@@ -49,7 +49,7 @@ func (s *session) takeTail() *tail {
 				bytes += block.ByteCount(len(r.All[k].Payload))
 			}
 			g.pages, after = append(g.pages, r), r.UpTo
-			complete = complete && bytes <= s.a.cfg.Uplink.WaitingBytes
+			complete = complete && !s.a.exceeds(bytes, 1)
 		}
 		t.groups = append(t.groups, g)
 	})
@@ -57,6 +57,7 @@ func (s *session) takeTail() *tail {
 		t.release()
 		return nil
 	}
+	s.setCountedLocked(bytes)
 	return t
 }
 

@@ -89,14 +89,16 @@ func (s *session) buildPack(last bool) {
 	defer s.mu.Unlock()
 	f.object, f.digest = object, w.digest
 	s.mu.inFlightBytes += block.ByteCount(len(object))
+	s.countLocked()
 	s.dispatchLocked()
 }
 
 // dueLocked reports whether the waiting restore points should become a pack. While all upload slots
-// are busy, restore points accumulate until they fill a pack.
+// are busy, restore points accumulate until they fill a pack. When the gateway is short of memory,
+// they do not wait for Plan.Every.
 func (s *session) dueLocked() bool {
 	j := s.mu.journal
-	urgent := s.mu.request.point != 0 || s.a.cfg.Clock.Now().Sub(s.mu.began) >= s.backup.every()
+	urgent := s.mu.request.point != 0 || s.a.cfg.Clock.Now().Sub(s.mu.began) >= s.backup.every() || s.a.exceeds(0, 2)
 	return j.Drafted() && (urgent && len(s.mu.pending) < maxPutsInFlight || j.Bytes() >= s.a.cfg.Uplink.PackBytes)
 }
 
@@ -176,6 +178,7 @@ func (s *session) advanceLocked() {
 	s.mu.pending = slices.Delete(s.mu.pending, 0, 1)
 	size, head, st := block.ByteCount(len(f.object)), &s.mu.head, &s.mu.status
 	s.mu.inFlightBytes -= size
+	s.countLocked()
 	s.mu.sizes[f.name] = size
 	st.Packs, st.Stored = st.Packs+1, st.Stored+size
 	head.Pack, head.Digest, s.mu.highest = client.PackOf(f.name), record.Digest(f.digest), f.points[len(f.points)-1].Number

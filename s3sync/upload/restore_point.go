@@ -26,12 +26,16 @@ func (s *session) takePointLocked() bool {
 	if s.mu.journal == nil || s.mu.last {
 		return false
 	}
-	if s.mu.full = s.waitingLocked() > s.a.cfg.Uplink.WaitingBytes; s.mu.full {
+	if s.mu.full = s.a.exceeds(s.countLocked(), 1); s.mu.full {
+		if s.mu.since.IsZero() { // other volumes have used up the memory
+			s.mu.since = s.a.cfg.Clock.Now()
+		}
 		return false // records that the gateway drops meanwhile are read from the segments later (K6)
 	}
 	cut, at := s.cut()
 	s.takeAllLocked(cut.UpTo)
 	s.pointLocked(cut, at)
+	s.countLocked()
 	return true
 }
 
@@ -154,7 +158,16 @@ func (s *session) originOf(o *metadata.Origin) (*pack.Origin, string) {
 	return &pack.Origin{Cluster: o.Cluster, Volume: o.Volume, Moment: o.Moment, Time: o.Time, LSN: o.LSN}, ""
 }
 
-func (s *session) waitingLocked() block.ByteCount { return s.mu.inFlightBytes + s.mu.journal.Bytes() }
+// countLocked returns how much of the session's data waits to be stored, and updates the archive's sum.
+func (s *session) countLocked() block.ByteCount {
+	s.setCountedLocked(s.mu.inFlightBytes + s.mu.journal.Bytes())
+	return s.mu.counted
+}
+
+func (s *session) setCountedLocked(n block.ByteCount) {
+	s.a.waiting.Add(int64(n) - int64(s.mu.counted))
+	s.mu.counted = n
+}
 
 // takeLocked adds a group's committed records, up to LSN upTo, to the journal. If the gateway has
 // already dropped some of them from memory, it starts catching up from the segments.

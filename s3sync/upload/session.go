@@ -80,6 +80,7 @@ type session struct {
 
 		pending       []*pendingPack // packs built but not yet stored in sequence, oldest first
 		inFlightBytes block.ByteCount
+		counted       block.ByteCount // the session's part of Archive.waiting
 		head          record.Head
 		highest       pack.MomentNumber             // the last restore point stored in sequence
 		sizes         map[pack.Name]block.ByteCount // of the stored packs that are not compacted yet
@@ -392,6 +393,7 @@ func (s *session) releaseAll() {
 	release(s.mu.drafted)
 	s.mu.tail.release()
 	s.mu.taken, s.mu.drafted, s.mu.tail, s.mu.last = nil, nil, nil, true
+	s.setCountedLocked(0)
 }
 
 func release(all []volume.Records) {

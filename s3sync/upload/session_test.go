@@ -6,13 +6,16 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
 func TestK6RestorePointsAreTakenDuringAnOutage(t *testing.T) {
@@ -45,7 +48,7 @@ func TestK6RestorePointsAreTakenDuringAnOutage(t *testing.T) {
 
 func TestK6WaitingDataIsBounded(t *testing.T) {
 	withRecords(t, func(s *harness) {
-		s.options.PackBytes, s.options.WaitingBytes = 16*block.KiB, 64*block.KiB
+		s.options.PackBytes, s.options.WaitingBytes = block.MiB, 64*block.KiB // in packs, the data would compress
 		g := s.open()
 		s.store.Load().hook(down)
 		for i := range 200 {
@@ -58,6 +61,55 @@ func TestK6WaitingDataIsBounded(t *testing.T) {
 		s.store.Load().hook(nil)
 		advance(3 * time.Minute)
 		s.expectCurrent()
+	})
+}
+
+// Many volumes share one bound. A volume that finds it reached reports its lag, and all catch up later.
+func TestK6WaitingDataOfAllVolumesIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t, 0)
+		s.options.PackBytes, s.options.WaitingBytes = block.MiB, 64*block.KiB // in packs, the data would compress
+		archive := s.open().archive
+		all := make([]*opening, 32)
+		for i := range all {
+			info := metadata.Volume{ID: block.VolumeID{3, byte(i)}, Epoch: 1, Geometry: block.Geometry{Size: volumeSize, PGSize: groupSize}}
+			all[i] = newDisk().open(info, s.clock)
+			all[i].backup = archive.Control().Open(all[i])
+			defer all[i].close()
+		}
+		advance(time.Minute)
+		s.store.Load().hook(down)
+		for i := range 30 {
+			for _, v := range all[1:] {
+				v.write(byte(i+1), i)
+			}
+			advance(time.Second)
+		}
+		all[0].write(1, 0)
+		advance(time.Minute)
+		var waiting block.ByteCount
+		for _, st := range archive.Status() {
+			waiting += st.Waiting
+		}
+		if limit := 8*s.options.WaitingBytes + 32*2*block.Size; waiting > limit {
+			t.Errorf("%v are waiting, want at most %v", waiting, limit)
+		}
+		if late, _, _ := all[0].backup.Late(); late < 58*time.Second {
+			t.Errorf("a minute after its write, the last volume is %v late", late)
+		}
+		s.store.Load().hook(nil)
+		advance(3 * time.Minute)
+		for i, v := range all {
+			at := s.place()
+			at.ID = v.Volume().ID
+			h, err := view.Read(t.Context(), at)
+			s.must(err)
+			m, err := h.Last()
+			s.must(err)
+			if got, _ := s.restore(h, m); !maps.Equal(got, v.image()) {
+				t.Errorf("the backup of volume %d has %v, want %v", i, got, v.image())
+			}
+		}
 	})
 }
 

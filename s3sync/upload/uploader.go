@@ -55,6 +55,8 @@ const (
 	// waitingBytes bounds the data of a volume that waits to be stored, including packs in flight
 	// (K6).
 	waitingBytes = 128 * block.MiB
+	// fullVolumes is how many times that amount may wait for all volumes together.
+	fullVolumes = 8
 	// maxPutsInFlight is the maximum number of a volume's packs in flight (K8).
 	maxPutsInFlight = 4
 	// confirmTimeout is how long a pack waits for the metadata service to confirm that the gateway
@@ -78,6 +80,7 @@ type Archive struct {
 	plan       atomic.Pointer[Plan]
 	planned    atomic.Bool   // a plan has been read
 	refresh    chan struct{} // wakes planLoop
+	waiting    atomic.Int64  // the sum of all sessions' counted bytes
 
 	mu struct {
 		sync.Mutex
@@ -106,6 +109,13 @@ func New(cfg Config) *Archive {
 	a.mu.volumes, a.mu.sessions = map[*volumeBackup]bool{}, map[block.VolumeID][]*session{}
 	a.plan.Store(&Plan{})
 	return a
+}
+
+// exceeds reports whether the data that waits in a session, or in all sessions together, is above its
+// bound divided by part (K6).
+func (a *Archive) exceeds(own, part block.ByteCount) bool {
+	bound := a.cfg.Uplink.WaitingBytes
+	return own > bound/part || block.ByteCount(a.waiting.Load()) > fullVolumes*bound/part
 }
 
 // reloadPlan reads the backup settings. If that fails, the previous plan stays in effect.

@@ -27,7 +27,8 @@ type Options struct {
 	Rand func() uint64
 	// PackBytes is how much data fills a pack. The default is 16 MiB.
 	PackBytes block.ByteCount
-	// WaitingBytes bounds a volume's data that waits for the store (K6). The default is 128 MiB.
+	// WaitingBytes bounds a volume's data that waits for the store (K6). The default is 128 MiB. All
+	// volumes together may have eight times as much.
 	WaitingBytes block.ByteCount
 	// PlanEvery is how often the backup settings and the generation are polled while a volume is
 	// open. The default is 5 seconds.
