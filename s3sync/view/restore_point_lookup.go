@@ -246,12 +246,17 @@ func (h *History) Numbered(n pack.MomentNumber) (found pack.Moment, err error) {
 // lsn, unless these are zero (K32). Error kind: NotFound.
 func (h *History) Resolve(n pack.MomentNumber, at time.Time, lsn block.LSN) (pack.Moment, error) {
 	m, err := h.Numbered(n)
-	if err != nil || mutant.On(mutant.ReferenceByNumber) {
+	if err != nil {
 		return m, err
 	}
-	if !at.IsZero() && !at.Equal(m.Time) || lsn != 0 && lsn != m.LSN {
+	if !isPoint(m, at, lsn) {
 		return pack.Moment{}, block.Errorf(block.NotFound, "%s no longer has restore point %d of volume %v: a different state, taken at %s, now has that number",
 			h.volume.Store, n, h.volume.ID, m.Taken().UTC().Format(time.RFC3339Nano))
 	}
 	return m, nil
+}
+
+// isPoint reports whether m has the stored time and the LSN of a reference, unless these are zero.
+func isPoint(m pack.Moment, at time.Time, lsn block.LSN) bool {
+	return (at.IsZero() || at.Equal(m.Time)) && (lsn == 0 || lsn == m.LSN) || mutant.On(mutant.ReferenceByNumber)
 }

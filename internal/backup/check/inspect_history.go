@@ -3,7 +3,6 @@ package check
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
@@ -15,10 +14,6 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
-
-// lookupsPerScan is how many pinned restore points are looked up one by one. For more, one pass
-// over all restore points is cheaper.
-const lookupsPerScan = 4
 
 // inspection is one comparison of a history with a record that was read before it.
 type inspection struct {
@@ -32,6 +27,7 @@ type inspection struct {
 	foreign   record.Pack           // the first pack of another cluster in the history
 	faults    []view.Fault          // not yet confirmed
 	needed    map[objstore.Key]bool // the objects that the history consists of
+	cutOff    map[objstore.Key]bool // the objects of pinned points that were cut off from it
 }
 
 // inspect reads a volume's listings, its manifest and the indexes of its packs, but no data.
@@ -53,7 +49,7 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 		return nil, err
 	}
 	if err == nil {
-		if err := x.resolvePins(h); err != nil {
+		if err := x.resolvePins(ctx, h); err != nil {
 			return nil, err
 		}
 		x.findGone()
@@ -292,46 +288,23 @@ func damaged(err error) bool {
 	return errors.Is(err, block.Corrupt) && !errors.Is(err, block.Unavailable) && !errors.Is(err, block.Invalid)
 }
 
-// resolvePins lists the restore points that snapshots or clones need but the history lacks. h may
-// be nil.
-func (x *inspection) resolvePins(h *view.History) error {
-	pins := map[block.MomentNumber]record.Point{}
-	for _, s := range slices.Concat(x.found.Snapshots, x.record.Snapshots) {
-		pins[s.Point.Number] = s.Point
+// resolvePins lists the restore points that snapshots or clones need but the store lacks. h may be nil.
+func (x *inspection) resolvePins(ctx context.Context, h *view.History) error {
+	r := x.record
+	storedOnly := slices.DeleteFunc(slices.Clone(x.found.Snapshots), func(s record.Snapshot) bool { _, known := r.Snapshot(s.Name); return known })
+	r.Snapshots = slices.Concat(storedOnly, r.Snapshots)
+	needed, lost, err := x.at.CutOff(ctx, h, client.Pins(&r))
+	for _, pin := range lost {
+		x.found.Lost = append(x.found.Lost, pin.Number)
 	}
-	for _, c := range x.record.Cloned {
-		pins[c.Point.Number] = c.Point
-	}
-	if h != nil && len(pins) > lookupsPerScan {
-		err := h.Points(func(m pack.Moment) bool {
-			if p, ok := pins[m.Number]; ok && p.Matches(client.PointOf(m)) {
-				delete(pins, m.Number)
-			}
-			return len(pins) > 0
-		})
-		if err != nil && !view.Unreadable(err) {
-			return err
-		}
-	}
-	for _, n := range slices.Sorted(maps.Keys(pins)) {
-		if h != nil {
-			_, err := h.Resolve(n, pins[n].Time, pins[n].LSN)
-			if err == nil {
-				continue
-			}
-			if !view.Unreadable(err) {
-				return err
-			}
-		}
-		x.found.Lost = append(x.found.Lost, n)
-	}
-	return nil
+	x.cutOff = needed
+	return err
 }
 
 // findGone lists the damaged objects that no restore point needs any more, and that need no repair.
 func (x *inspection) findGone() {
 	for _, d := range x.record.Damage {
-		if (d.Repaired || x.record.State == record.Purged) && d.Object != "" && !x.needed[objstore.Key(d.Object)] {
+		if k := objstore.Key(d.Object); (d.Repaired || x.record.State == record.Purged) && k != "" && !x.needed[k] && !x.cutOff[k] {
 			x.found.Gone = append(x.found.Gone, d.Object)
 		}
 	}

@@ -113,3 +113,15 @@ func NameOf(p record.Pack) pack.Name {
 func PointOf(m pack.Moment) record.Point {
 	return record.Point{Number: m.Number, Time: m.Time.Round(0).UTC(), LSN: m.LSN}
 }
+
+// Pins returns the restore points that a record's snapshots and clones name, as package view takes them.
+func Pins(r *record.Record) (all []pack.Moment) {
+	add := func(p record.Point) { all = append(all, pack.Moment{Number: p.Number, Time: p.Time, LSN: p.LSN}) }
+	for _, s := range r.Snapshots {
+		add(s.Point)
+	}
+	for _, c := range r.Cloned {
+		add(c.Point)
+	}
+	return all
+}

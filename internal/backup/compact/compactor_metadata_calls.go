@@ -69,7 +69,7 @@ func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 	}
 	policy = cmp.Or(policy, retention.DefaultPolicy)
 	hold := !c.Adopted && !mutant.On(mutant.ExpireBeforePinsRebuilt)
-	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Hold: hold}, nil
+	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Pins: client.Pins(&r), Hold: hold}, nil
 }
 
 // Floor implements expiry.Authority.

@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeutil"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
@@ -62,6 +63,9 @@ type Compactor struct {
 	packs, manifests pack.Number
 	examined         time.Time // the date of the last complete examination
 	result           expiry.Result
+	// cutOff holds the objects of pinned points that were cut off from the history (K32). Only another
+	// writer cuts points off, so they are looked for once per examination. It is nil until then.
+	cutOff map[objstore.Key]bool
 }
 
 // New returns a Compactor. It makes no request yet.
@@ -121,6 +125,9 @@ func (c *Compactor) Step(ctx context.Context) (more bool, err error) {
 	if s.state.Fallback.Err != nil {
 		err := s.replaceManifest(ctx)
 		return err == nil, err
+	}
+	if err := s.findCutOff(ctx); err != nil {
+		return false, err
 	}
 	// Deletions come first, since a full store has no room for a compaction. A failed deletion does
 	// not stop the compaction, because a bucket may refuse deletions.
@@ -198,12 +205,15 @@ func (s *step) finish(ctx context.Context) error {
 		return nil
 	}
 	r.Next = timeutil.MinNonZero(r.Next, s.nextDeletion())
+	if len(s.cutOff) > 0 { // those points may need older data keys, and the volume's origin
+		r.Oldest, r.OriginFree = pack.Moment{}, false
+	}
 	if s.cfg.Authority == nil && r.Oldest.Number != 0 {
 		if err := s.cfg.Looked(ctx, r.Oldest, r.OriginFree); err != nil {
 			return err
 		}
 	}
-	s.examined = s.terms.Date
+	s.examined, s.cutOff = s.terms.Date, nil
 	return nil
 }
 

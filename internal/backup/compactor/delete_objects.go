@@ -2,6 +2,7 @@ package compactor
 
 import (
 	"context"
+	"maps"
 	"path"
 	"slices"
 	"time"
@@ -13,16 +14,34 @@ import (
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
 // deleteBatch is how many objects are deleted each time the cluster has confirmed the compactor's
 // epoch.
 const deleteBatch = 1000
 
-// needed returns the keys of the objects that make up the history.
+// findCutOff sets s.cutOff.
+func (s *step) findCutOff(ctx context.Context) error {
+	if s.cutOff != nil || len(s.terms.Pins) == 0 {
+		return nil
+	}
+	h, err := view.Open(ctx, s.cfg.Volume)
+	if err != nil && !view.Unreadable(err) {
+		return err
+	}
+	needed, _, err := s.cfg.Volume.CutOff(ctx, h, s.terms.Pins)
+	if err == nil {
+		s.cutOff = needed
+	}
+	return err
+}
+
+// needed returns the keys of the objects that the history or a pinned restore point needs.
 func (s *step) needed() map[objstore.Key]bool {
 	m := s.m
 	keys := map[objstore.Key]bool{m.Name.Key(m.Cluster, m.Volume, pack.Manifests): true}
+	maps.Copy(keys, s.cutOff)
 	for _, r := range m.Runs {
 		for _, f := range r.Files {
 			keys[f.Name.Key(m.Cluster, m.Volume, pack.Runs)] = true
@@ -42,8 +61,8 @@ func onlyFallback(all []pack.Condemned) bool {
 
 // delete removes the objects that have been pending deletion for a day (K12).
 func (s *step) delete(ctx context.Context) error {
-	// An older gateway may have scheduled the deletion of a late pack that then became part of the
-	// history.
+	// A reset schedules deletions without regard to pins. An older gateway may have scheduled the
+	// deletion of a late pack that then became part of the history.
 	needed := s.needed()
 	s.m.Condemned = slices.DeleteFunc(s.m.Condemned, func(x pack.Condemned) bool { return needed[x.Key] })
 	due := sliceutil.Filter(s.m.Condemned, func(x pack.Condemned) bool {

@@ -36,6 +36,8 @@ type Terms struct {
 	// is certain to stay in the history if another gateway takes over.
 	Recorded bool
 	Head     pack.Name
+	// Pins are the restore points that snapshots or clones need, if Recorded is set.
+	Pins []pack.Moment
 	// Hold is set while no restore point may be dropped.
 	Hold bool
 }

@@ -34,6 +34,7 @@ type Ref struct {
 type Point struct {
 	Backup
 	Moment pack.Moment
+	cutOff bool // History is an earlier one, because the present one lacks the point
 }
 
 // Time returns when the restore point was taken.
@@ -99,7 +100,7 @@ func (c *Client) resolveSnapshot(ctx context.Context, b Backup, ref Ref) (p Poin
 		return p, true, err
 	}
 	c.reportUnreadable(ctx, of)
-	p, err = c.exactOwn(ctx, of, n.Moment, n.Time, 0)
+	p, err = c.exactPinned(ctx, of, pack.Moment{Number: n.Moment, Time: n.Time})
 	return p, true, err
 }
 
@@ -330,7 +331,25 @@ func (c *Client) reresolve(ctx context.Context, p Point) (Point, error) {
 	if err != nil {
 		return p, err
 	}
+	if p.cutOff {
+		return c.exactPinned(ctx, b, p.Moment)
+	}
 	return c.exactOwn(ctx, b, p.Moment.Number, p.Moment.Time, p.Moment.LSN)
+}
+
+// exactPinned is like exactOwn, but also finds a point that was cut off from the history. It is only
+// for snapshots, because compaction keeps such a point only if it was pinned before (K32).
+func (c *Client) exactPinned(ctx context.Context, b Backup, pin pack.Moment) (Point, error) {
+	p, missing := c.exactOwn(ctx, b, pin.Number, pin.Time, pin.LSN)
+	if !view.Unreadable(missing) {
+		return p, missing
+	}
+	h, m, err := b.At.Pinned(ctx, pin)
+	if view.Unreadable(err) {
+		return p, missing
+	}
+	b.History = h
+	return Point{Backup: b, Moment: m, cutOff: true}, err
 }
 
 // exactOwn is like exact, but also finds a restore point that is hidden by packs from a copy of the

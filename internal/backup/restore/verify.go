@@ -162,8 +162,11 @@ func snapshotKey(v view.Volume, name string) objstore.Key {
 
 func (c *Client) verifySnapshots(ctx context.Context, v *Verified, names []view.Named) error {
 	for _, n := range names {
-		_, err := v.History.Resolve(n.Moment, n.Time, 0)
+		p, err := c.exactPinned(ctx, v.Backup, pack.Moment{Number: n.Moment, Time: n.Time})
 		if err == nil {
+			if p.cutOff {
+				c.warn("snapshot %s@%s was cut off from the history, so its data was not verified. To check it, export it", v.Name, n.Name)
+			}
 			continue
 		}
 		if !view.Unreadable(err) {
