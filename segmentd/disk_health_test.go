@@ -127,7 +127,7 @@ func TestS3UnreadableLogIsReported(t *testing.T) {
 	}
 	c.send(read(1, lsn(1, 1), 5, 2))
 	c.refused(block.Unavailable)
-	if r := d.Report(); !strings.Contains(r.Failed, "/data") || r.Capacity == 0 {
+	if r := d.Report(); r.Folder != "/data" || !strings.Contains(r.Failed, "input/output error") || r.Capacity == 0 {
 		t.Errorf("report %+v", r)
 	}
 	if d.Err() != nil || d.LogStats() != (logstore.Stats{}) {

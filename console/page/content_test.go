@@ -88,6 +88,12 @@ func TestRepairShowsMissingCopies(t *testing.T) {
 	}
 }
 
+// TestClusterWithoutNodes checks that the warning about a new cluster does not hide its own verdict.
+func TestClusterWithoutNodes(t *testing.T) {
+	text := textOf(t, "empty", "/", func(k *page.Known) { k.Status.Warnings = advice.Warnings(k.Status) })
+	checkText(t, "no nodes", text, "Ready for its first nodes", "has no nodes", "not Healthy")
+}
+
 // TestRebuildScheduleIsShown checks that the console shows the rebuild schedule of a real problem.
 func TestRebuildScheduleIsShown(t *testing.T) {
 	all := consoletest.States()["healthy"].Status.Nodes
