@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 
@@ -18,9 +19,9 @@ const (
 // withDefaults fills in the defaults of an Export, and checks its block sizes against the NBD spec
 // (rule 19). Error kind: Invalid.
 func (e Export) withDefaults() (Export, error) {
-	setDefault(&e.MinBlock, defaultMinBlock)
-	setDefault(&e.PreferredBlock, max(defaultPreferredBlock, e.MinBlock))
-	setDefault(&e.Canonical, e.Name)
+	e.MinBlock = cmp.Or(e.MinBlock, defaultMinBlock)
+	e.PreferredBlock = cmp.Or(e.PreferredBlock, max(defaultPreferredBlock, e.MinBlock))
+	e.Canonical = cmp.Or(e.Canonical, e.Name)
 	low, pref := e.MinBlock, e.PreferredBlock
 	switch {
 	case low&(low-1) != 0 || low > minBlockMax:

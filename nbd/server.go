@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -73,18 +74,15 @@ type Config struct {
 	ServerBytes block.ByteCount
 }
 
-// withDefaults fills in the defaults and checks the result. Error kind:
-// Invalid.
+// withDefaults fills in the defaults and checks the result. Error kind: Invalid.
 func (c Config) withDefaults() (Config, error) {
-	setDefault(&c.Conns, defaultConns)
-	setDefault(&c.Handshakes, defaultHandshakes)
-	setDefault(&c.HandshakeTimeout, defaultHandshakeTimeout)
-	setDefault(&c.ConnRequests, defaultConnRequests)
-	setDefault(&c.ConnBytes, defaultConnBytes)
-	setDefault(&c.ServerBytes, defaultServerBytes)
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
+	c.Conns = cmp.Or(c.Conns, defaultConns)
+	c.Handshakes = cmp.Or(c.Handshakes, defaultHandshakes)
+	c.HandshakeTimeout = cmp.Or(c.HandshakeTimeout, defaultHandshakeTimeout)
+	c.ConnRequests = cmp.Or(c.ConnRequests, defaultConnRequests)
+	c.ConnBytes = cmp.Or(c.ConnBytes, defaultConnBytes)
+	c.ServerBytes = cmp.Or(c.ServerBytes, defaultServerBytes)
+	c.Log = cmp.Or(c.Log, slog.Default())
 	switch {
 	case c.Backend == nil:
 		return c, block.Errorf(block.Invalid, "nbd config: a backend is needed")
@@ -98,13 +96,6 @@ func (c Config) withDefaults() (Config, error) {
 		return c, block.Errorf(block.Invalid, "nbd config: ServerBytes (%v) is less than twice ConnBytes (%v)", c.ServerBytes, c.ConnBytes)
 	}
 	return c, nil
-}
-
-func setDefault[T comparable](p *T, value T) {
-	var zero T
-	if *p == zero {
-		*p = value
-	}
 }
 
 // Server serves the exports of a Backend.

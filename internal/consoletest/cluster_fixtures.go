@@ -16,7 +16,7 @@ var now = time.Date(2026, 12, 17, 8, 12, 4, 0, time.UTC)
 
 // States returns all fake cluster states, by name.
 func States() map[string]*page.Known {
-	return map[string]*page.Known{"empty": empty(), "healthy": healthy(), "failed": failed(), "gone": threeNodesDown(),
+	return map[string]*page.Known{"empty": known(), "healthy": healthy(), "failed": failed(), "gone": threeNodesDown(),
 		"large": large(), "silent": leaderless(), "never": neverAnswered()}
 }
 
@@ -37,8 +37,6 @@ func member(name metadata.MemberID, leads bool) metadata.Member {
 	return metadata.Member{ID: name, Address: "192.0.2." + string(name[1]) + ":10870",
 		Leader: leads, Voter: true, Condition: metadata.Condition{Knows: metadata.Level}}
 }
-
-func empty() *page.Known { return known() }
 
 func neverAnswered() *page.Known {
 	return &page.Known{Version: "v0.9.0", Silence: "no metadata member answers at 127.0.0.1:10870: connection refused"}
@@ -244,8 +242,7 @@ func large() *page.Known {
 	}
 	archive := &k.Status.Volumes[0]
 	archive.Volume.PGs, archive.Standing = 12800, &metadata.Standing{Reserve: 1, AfterZone: -1, Lacking: 1650}
-	k.Maps[archive.Volume.ID] = degradedMap(&archive.Volume, 1650)
-	k.Maps = map[block.VolumeID]metadata.VolumeMap{archive.Volume.ID: k.Maps[archive.Volume.ID]}
+	k.Maps = map[block.VolumeID]metadata.VolumeMap{archive.Volume.ID: degradedMap(&archive.Volume, 1650)}
 	for i := 1; i < metadata.MaxVolumes; i++ {
 		gateway := metadata.GatewayID(fmt.Sprintf("g%d", i%12))
 		k.Status.Volumes = append(k.Status.Volumes, volume(i+1, fmt.Sprintf("vm-%04d", i), 100*block.GiB, block.ByteCount(i%90+10)*block.GiB, gateway))

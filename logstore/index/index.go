@@ -70,7 +70,7 @@ func (x *Index) Add(e chain.Entry[Version]) chain.Verdict {
 	verdict := x.Chain.Add(e, x)
 	switch verdict {
 	case chain.Linked, chain.Annulled, chain.Pending:
-		x.accountRecord(&e.Value)
+		e.Value.References(x.account)
 	}
 	return verdict
 }
@@ -111,7 +111,9 @@ func (x *Index) Leave(e chain.Entry[Version]) {
 }
 
 // Drop discards an annulled or pending record.
-func (x *Index) Drop(e chain.Entry[Version]) { x.unaccountRecord(&e.Value) }
+func (x *Index) Drop(e chain.Entry[Version]) {
+	e.Value.References(func(l format.Location, n int) { x.account(l, -n) })
+}
 
 // Settle moves a record's versions to x.Settled, once the floor (the oldest readable LSN) has
 // reached the record.
@@ -177,8 +179,7 @@ func (x *Index) Resolve(at block.LSN, first block.Index, n block.Count, fn func(
 		case v != nil:
 			place, sum = v.Place, v.Sum
 		}
-		f := Found{format.Unpacked(place), sum}
-		if !fn(b, f) {
+		if !fn(b, Found{format.Unpacked(place), sum}) {
 			return
 		}
 	}
@@ -201,7 +202,8 @@ func (x *Index) Relocate(b block.Index, lsn block.LSN, from, to format.Location)
 	return moved
 }
 
-// RelocateRun moves those blocks of a RELOC that are still at its source location.
+// RelocateRun applies a RELOC record, which the cleaner logs when it moves blocks. It skips blocks
+// that the index no longer has at the record's source location.
 func (x *Index) RelocateRun(d *format.Descriptor, to format.Location) {
 	for i := range int(d.Count) {
 		x.Relocate(block.Index(d.Block)+block.Index(i), d.LSN, d.Source.Plus(i), to.Plus(i))
@@ -225,7 +227,7 @@ func (x *Index) PointsAt(b block.Index, lsn block.LSN, l format.Location) bool {
 	return ok && e.Value.Type == format.TypeWrite && i >= 0 && i < int(e.Value.Count) && e.Value.Place(i) == l
 }
 
-// Newest returns the version of block b as of the SCL.
+// Newest returns the version of block b as of the SCL, the LSN up to which no record is missing.
 func (x *Index) Newest(b block.Index) (f Found) {
 	x.Resolve(x.Chain.SCL(), b, 1, func(_ block.Index, at Found) bool {
 		f = at
@@ -271,19 +273,10 @@ func (x *Index) References(fn func(l format.Location, n int)) {
 	x.Chain.OffPath(func(e chain.Entry[Version]) { e.Value.References(fn) })
 }
 
-// accountRecord adds the blocks of a record to x.Accounts. unaccountRecord subtracts them.
-func (x *Index) accountRecord(v *Version) {
-	v.References(x.account)
-}
-
-func (x *Index) unaccountRecord(v *Version) {
-	v.References(func(l format.Location, n int) { x.account(l, -n) })
-}
-
 // Readable returns the lowest LSN as of which all blocks are consistent.
 func (x *Index) Readable() block.LSN { return x.Hydration.Lowest(x.Chain.Floor()) }
 
-// Spoil invalidates everything copied from peers, so that it must be copied again.
+// Spoil invalidates all blocks that were copied from other segments, so that they must be copied again.
 func (x *Index) Spoil() { x.Hydration.Spoil(leafIndex{x}) }
 
 // leafIndex adapts an Index to hydration.Index.

@@ -16,7 +16,7 @@ type Candidate struct {
 	Moved Moves
 }
 
-// Moves is how often the cleaner has moved a file's blocks. It is 0 for client writes, and at most
+// Moves is how many times the cleaner has moved a file's blocks. It is 0 for client writes, and at most
 // MostMoves.
 type Moves uint8
 
@@ -27,7 +27,7 @@ const MostMoves Moves = 2
 func (m Moves) Next() Moves { return min(m+1, MostMoves) }
 
 // maxLiveFraction is the most live data that a file may have and still be cleaned, as a fraction of
-// what fits in a cold file.
+// what fits in a cold file (a file that the cleaner fills with moved blocks).
 const maxLiveFraction = 0.95
 
 // Worth reports whether cleaning the file would free a meaningful amount of space. Without this

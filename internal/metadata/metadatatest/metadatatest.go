@@ -38,12 +38,7 @@ func Logger() *slog.Logger {
 // Client returns a client of the members at addrs.
 func Client(t testing.TB, addrs ...string) *metadata.Client {
 	t.Helper()
-	c, err := metadata.Dial(addrs, metadata.Options{Attempt: 2 * time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
+	return ClientWithCerts(t, nil, addrs...)
 }
 
 // FreeAddress reserves an address that a member can keep across restarts.
