@@ -76,7 +76,9 @@ func (b *backupReports) list() (all []metadata.BackupTrouble) {
 func (ld *Leader) BeginBackup(ctx context.Context, gateway, dir string) error {
 	ld.beginBackupMu.Lock()
 	defer ld.beginBackupMu.Unlock()
-	begun := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s has started the backup in %s", gateway, dir)
+	// Never reword this event. A retry is recognized by comparing it with the stored one, which a
+	// leader of release 7f5571e6 may have written or may read.
+	begun := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s has begun it in %s", gateway, dir)
 	var texts setting.Texts
 	var events []metadata.Event
 	ld.fsm.View(func(st *state.State) { texts, events = st.Texts(), st.Events() })
