@@ -207,6 +207,7 @@ func cutOff(w *world, legacy bool) {
 	}
 	w.open(next)
 	w.pass(time.Minute)
+	w.auditPinsInHistory(db)
 	w.audit()
 	w.recover()
 }

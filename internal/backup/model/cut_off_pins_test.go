@@ -3,8 +3,10 @@ package model
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -15,6 +17,25 @@ var cutOffPins = []directed{
 	{"reset-cuts-off-pins-in-log", func(w *world) { resetCutsOffPins(w, pack.Log) }},
 	{"reset-cuts-off-pins-in-run", func(w *world) { resetCutsOffPins(w, pack.Runs) }},
 	{"copy-compacts-before-any-token", copyCompactsBeforeAnyToken},
+}
+
+// auditPinsInHistory checks that no pinned point is cut off. An export would not show that, because it
+// also searches earlier histories. But older programs do not, and their compaction deletes the point.
+func (w *world) auditPinsInHistory(h *history) {
+	var missing error
+	w.do("resolving pins", func(ctx context.Context) {
+		r, _, err := client.New(w.main.admin).Record(ctx, h.id)
+		must(err)
+		b, err := w.auditor(nil).client(w.store).Find(ctx, h.id.String())
+		must(err)
+		for _, pin := range client.Pins(&r) {
+			_, err := b.History.Resolve(pin.Number, pin.Time, pin.LSN)
+			missing = errors.Join(missing, err)
+		}
+	})
+	if missing != nil {
+		w.violate(neverGone, "a pinned restore point of volume %s is cut off: %v", h, missing)
+	}
 }
 
 // corruptTable damages the table of a pack's last group, which ends where the pack's info begins.
