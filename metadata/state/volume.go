@@ -118,6 +118,11 @@ func (vs *volumes) MayCreate(spec metadata.VolumeSpec) error {
 		}
 		return block.Errorf(block.Exists, "volume id %s already exists, as volume %q", spec.ID, same.name)
 	}
+	if l := vs.cluster.ledger; l != nil {
+		if _, used := l.Record(spec.ID); used { // the new volume would continue the deleted one's backup (K33)
+			return block.Errorf(block.Exists, "volume id %s belongs to a deleted volume that still has a backup; use another id", spec.ID)
+		}
+	}
 	if vs.names[spec.Name] != nil {
 		return block.Errorf(block.Exists, "volume %q already exists", spec.Name)
 	}
