@@ -36,6 +36,7 @@ type Journal struct {
 	changes          map[block.PGIndex][]Change // since the last restore point
 	bytes            block.ByteCount            // the size of changes
 	lastPoint        pack.Moment                // the last restore point
+	notBefore        time.Time                  // the earliest stored time of future restore points
 	origin           *pack.Origin               // the origin that future restore points refer to
 	incompleteReason string                     // why future points are incomplete, or empty
 	lastIncomplete   bool                       // the last restore point is incomplete

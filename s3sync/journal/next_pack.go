@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/timeutil"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
@@ -37,6 +38,10 @@ func (j *Journal) Drafted() bool { return len(j.draft.points) > 0 }
 // Bytes returns the amount of data that is waiting to be packed.
 func (j *Journal) Bytes() block.ByteCount { return j.bytes + j.draft.bytes }
 
+// NotBefore raises the stored times of the following restore points to at least t, which the clock
+// had reached before it was set back. Lookups then know that the times before t occurred twice (K35).
+func (j *Journal) NotBefore(t time.Time) { j.notBefore = t }
+
 // Moment creates a restore point and returns it. The caller must have added every committed record
 // up to lsn, and no record issued after lsn. now is the gateway's clock reading from when lsn was
 // the last record.
@@ -44,7 +49,7 @@ func (j *Journal) Moment(now time.Duration, wall time.Time, lsn block.LSN, size 
 	m := pack.Moment{Number: j.lastPoint.Number + 1, Time: wall.Round(0), LSN: lsn, Size: size, Origin: j.origin, Lacks: j.incompleteReason}
 	// Times must increase (K5). Round(0) has dropped the monotonic reading, which would hide a step
 	// of the wall clock.
-	if least := j.lastPoint.Time.Add(time.Millisecond); m.Time.Before(least) {
+	if least := timeutil.Max(j.lastPoint.Time.Add(time.Millisecond), j.notBefore); m.Time.Before(least) {
 		m.Time, m.Clock = least, m.Time
 	}
 	if len(j.unready) > 0 {

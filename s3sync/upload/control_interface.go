@@ -168,6 +168,7 @@ type noRecords struct{}
 
 func (noRecords) Generation() record.Generation { return 0 }
 func (noRecords) Now() (time.Time, bool)        { return time.Time{}, false }
+func (noRecords) SetBackFrom() time.Time        { return time.Time{} }
 func (noRecords) Report(record.Report)          {}
 
 func (noRecords) Confirm(context.Context, objstore.Store) (record.Cluster, error) {

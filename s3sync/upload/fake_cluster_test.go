@@ -37,6 +37,7 @@ func (c *fakeCluster) cluster() record.Cluster {
 }
 
 func (c *fakeCluster) Generation() record.Generation { return c.get().Generation }
+func (c *fakeCluster) SetBackFrom() time.Time        { return time.Time{} }
 func (c *fakeCluster) Report(record.Report)          {}
 
 func (c *fakeCluster) Now() (time.Time, bool) {

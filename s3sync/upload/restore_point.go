@@ -57,6 +57,7 @@ func (s *session) pointLocked(cut volume.Cut, at time.Time) {
 	if !j.Drafted() {
 		s.mu.began = cut.Wall
 	}
+	j.NotBefore(s.a.cfg.Uplink.Cluster.SetBackFrom())
 	m := j.Moment(cut.Now, at, cut.UpTo, cut.Size)
 	s.mu.point, s.mu.newest, s.mu.repairs.due = m.Number, cut.Wall, false
 	if wanted {

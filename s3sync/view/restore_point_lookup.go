@@ -130,11 +130,11 @@ func (h *History) Matching(t time.Time) ([]pack.Moment, error) {
 		var err error
 		switch p, summarized := &l.points, !h.hasGap(l); {
 		case p.Count == 0:
-		case summarized && !p.MaxTime.After(t):
-			x.unread, x.next = l, time.Time{}
+		case summarized && !p.MaxTime.After(t) && !x.storedTimesCross(p):
+			x.unread, x.next, x.storedBefore = l, time.Time{}, !p.LastTime.After(t)
 		case summarized && p.MinTime.After(t) && (startsLowest(p) || !x.next.IsZero() && !x.stepsBack(p.MinTime)):
 			x.later(p.MinTime) // only its first point could matter
-			x.unread = l
+			x.unread, x.storedBefore = l, false
 		default:
 			err = h.scanOwn(l, x.visit)
 		}
@@ -168,15 +168,26 @@ type matcher struct {
 	// next is the clock reading of the point that followed the last match. It is zero as long as
 	// previous was taken at or before t.
 	next time.Time
+	// storedBefore is set if previous has a stored time at or before t.
+	storedBefore bool
+}
+
+// storedTimesCross reports whether a layer has the first point that is stored with a time after t,
+// and that point has a predecessor.
+func (x *matcher) storedTimesCross(p *pack.Points) bool {
+	return p.LastTime.After(x.t) && (x.storedBefore || !p.FirstTime.After(x.t))
 }
 
 func (x *matcher) visit(m pack.Moment) {
 	if m.Taken().After(x.t) {
 		x.later(m.Taken())
 	} else {
+		if x.storedBefore && m.Time.After(x.t) && m.Time.Sub(m.Taken()) > smallestStep {
+			x.takePrevious() // the clock had passed t, and was set back before m was taken
+		}
 		x.next = time.Time{}
 	}
-	x.previous, x.unread = m, nil
+	x.previous, x.unread, x.storedBefore = m, nil, !m.Time.After(x.t)
 }
 
 // later handles a restore point that was taken after t. The first such point makes its predecessor

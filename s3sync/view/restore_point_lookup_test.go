@@ -166,6 +166,26 @@ func TestK35LookupsByTheClock(t *testing.T) {
 	})
 }
 
+// Only the stored time of the second point shows that the clock was set back from second 900.
+func TestK35LookupAfterStepWhileIdle(t *testing.T) {
+	for split := range 4 {
+		b := newBare(t)
+		points := b.points(100, 500, 501, 950)
+		for i, stored := range []int64{100, 900, 901, 950} {
+			points[i].Time = time.Unix(stored, 0)
+		}
+		b.run(points[:split], true)
+		b.run(points[split:3], true)
+		b.log(points[3:])
+		h := b.open()
+		for s, want := range map[int64][]pack.MomentNumber{499: {1}, 500: {1, 2}, 899: {1, 3}, 901: {3}, 950: {4}} {
+			if got, err := h.Matching(time.Unix(s, 0)); err != nil || !slices.Equal(numbers(got), want) {
+				t.Errorf("with %d points in the first run, second %d matches %v, %v; want %v", split, s, numbers(got), err, want)
+			}
+		}
+	}
+}
+
 func TestK40LookupReadsOneRun(t *testing.T) {
 	b := newBare(t)
 	for i := range 50 {

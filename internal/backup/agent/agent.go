@@ -258,6 +258,8 @@ func (l uplinkCluster) Generation() record.Generation {
 
 func (l uplinkCluster) Now() (time.Time, bool) { return l.a.state.now() }
 
+func (l uplinkCluster) SetBackFrom() time.Time { return l.a.state.lastSetBack() }
+
 func (l uplinkCluster) Confirm(ctx context.Context, s objstore.Store) (record.Cluster, error) {
 	sent := l.a.clock.Elapsed()
 	c, err := l.a.gate.Confirm(ctx, s)

@@ -15,6 +15,14 @@ import (
 // reports within a minute, but loses the uncommitted ones if it fails.
 const repeatAfter = 2 * time.Minute
 
+// A gateway records a step back of the cluster's clock if its size is between these bounds (K35). A
+// longer one probably corrects a clock that had jumped ahead, and so repeats hardly any time. Recording
+// it would delay the expiry of every volume's restore points by its length.
+const (
+	minStepBack = time.Minute
+	maxStepBack = 24 * time.Hour
+)
+
 // clusterState is what the agent has learned from the leader, and the upload progress that the
 // agent has yet to report.
 type clusterState struct {
@@ -25,8 +33,10 @@ type clusterState struct {
 	cluster record.Cluster
 	updated time.Duration // when cluster was set
 	// base is the cluster's wall time at which clock.Elapsed was 0. It is zero until the leader sends a time.
-	base    time.Time
-	reports map[block.VolumeID]queuedReport
+	base time.Time
+	// setBackFrom is the latest time that the cluster's clock had reached when it was set back, or zero.
+	setBackFrom time.Time
+	reports     map[block.VolumeID]queuedReport
 }
 
 type queuedReport struct {
@@ -59,10 +69,14 @@ func (s *clusterState) observe(c record.Cluster, sent time.Duration) (changed bo
 	}
 	// The leader read its clock between sent and now. The estimate starts at the local clock and
 	// moves only far enough to fit that interval, so a slow reply does not disturb it (K35).
-	if s.base.IsZero() {
+	before := s.base
+	if before.IsZero() {
 		s.base = s.clock.Now().Round(0).Add(-now)
 	}
 	s.base = timeutil.Min(timeutil.Max(s.base, c.Now.Add(-now)), c.Now.Add(-sent))
+	if step := before.Sub(s.base); step > minStepBack && step <= maxStepBack {
+		s.setBackFrom = timeutil.Max(s.setBackFrom, before.Add(now))
+	}
 	return changed
 }
 
@@ -74,6 +88,12 @@ func (s *clusterState) now() (t time.Time, ok bool) {
 		return time.Time{}, false
 	}
 	return s.base.Add(s.clock.Elapsed()), true
+}
+
+func (s *clusterState) lastSetBack() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.setBackFrom
 }
 
 // queue replaces a volume's report.

@@ -33,6 +33,24 @@ func TestK35ClusterTimeIgnoresSlowRepliesAndTheLocalClock(t *testing.T) {
 	}
 }
 
+func TestK35StepBackIsRemembered(t *testing.T) {
+	for step, remembered := range map[time.Duration]bool{time.Hour: false, -time.Second: false, -time.Hour: true, -48 * time.Hour: false} {
+		start := time.Unix(1e9, 0)
+		c, s := clock.NewFake(start.Add(time.Hour)), &clusterState{} // correcting the local clock is not a step
+		s.init(c)
+		s.observe(record.Cluster{Now: start}, c.Elapsed())
+		c.Advance(time.Minute)
+		s.observe(record.Cluster{Now: start.Add(time.Minute + step)}, c.Elapsed())
+		var want time.Time
+		if remembered {
+			want = start.Add(time.Minute)
+		}
+		if got := s.lastSetBack(); !got.Equal(want) {
+			t.Errorf("after a step of %v, the clock was set back from %v, want %v", step, got, want)
+		}
+	}
+}
+
 func TestOvertakenReplyDoesNotLowerTheGeneration(t *testing.T) {
 	c, s := clock.NewFake(time.Unix(1, 0)), &clusterState{}
 	s.init(c)

@@ -19,6 +19,9 @@ type Cluster interface {
 	// Now returns the cluster's wall time: the last value received, plus the monotonic time
 	// since (K35). ok is false if none was received.
 	Now() (now time.Time, ok bool)
+	// SetBackFrom returns the time that the cluster's clock had reached when it was set back, or
+	// zero if the gateway has seen no such step (K35).
+	SetBackFrom() time.Time
 	// Confirm returns nil if store is the cluster's, and a session may begin in it (K30).
 	Confirm(ctx context.Context, store objstore.Store) (record.Cluster, error)
 	// Recheck is Confirm with a new listing of the store's ownership tokens, for a compaction.
