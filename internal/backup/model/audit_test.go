@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -373,7 +374,8 @@ func (w *world) auditRemoval() {
 
 // awaitExpiry waits until remains returns "". Each generation of clones may hold on to the one
 // before for two periods of retention, and a few days. The committed date lags by as long as the
-// metadata service was down.
+// metadata service was down. A point that was taken while the clock was ahead expires later by that
+// much, and so do the points that it was restored from (K36).
 func (w *world) awaitExpiry(remains func() string) {
 	generations := 1
 	for _, h := range w.own() {
@@ -385,6 +387,7 @@ func (w *world) awaitExpiry(remains func() string) {
 	}
 	longest := w.keep.longest()
 	limit := time.Duration(generations)*(2*longest+4*day) + w.stopped
+	limit += slices.MaxFunc(w.steps, func(a, b clockStep) int { return cmp.Compare(a.skew, b.skew) }).skew
 	w.pass(longest / 2)
 	w.audit()
 	for end := w.now() + limit; ; {

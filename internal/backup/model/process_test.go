@@ -155,6 +155,7 @@ func send[T any](ctx context.Context, r *request, serve func() (T, error)) (T, e
 			reply(none, errTimeout)
 			w.post(f.late, p.name, r.key, func() {
 				w.traceRequest(&request{from: p, verb: "late " + r.verb, key: r.key}, nil)
+				w.untidy = w.untidy || r.verb == "CreateVolume"
 				w.serve(func() { _, _ = serve() })
 			})
 		default:

@@ -16,6 +16,8 @@ var regressions = []directed{
 	{"check-after-clock-step", checkAfterClockStep},
 	{"copy-cuts-off-pins", copyCutsOffPins},
 	{"write-while-clock-ahead", writeWhileClockAhead},
+	{"clock-set-back-while-idle", clockSetBackWhileIdle},
+	{"creation-arrives-late", creationArrivesLate},
 	{"status-after-election", statusAfterElection},
 	{"export-of-superseded-point", exportOfSupersededPoint},
 	{"begin-arrives-late", beginArrivesLate},
@@ -114,6 +116,57 @@ func writeWhileClockAhead(w *world) {
 		}
 		w.save(db, 1, 2)
 	}
+}
+
+// The clock is set back while a volume is idle. A time before the step must not give a write that
+// followed it, although that write has an earlier label (K35).
+func clockSetBackWhileIdle(w *world) {
+	db := w.begin(standard)
+	w.detach(db)
+	w.pass(time.Hour)
+	at, want := w.now()-time.Minute, db.current()
+	w.stepClock(-10 * time.Minute)
+	w.run(10 * time.Second)
+	w.save(db, 0, 1)
+	w.stepClock(0)
+	for range 3 { // the later ones are read from runs
+		if x := w.inspect(nil, db, db.at(at)); x.err == nil && x.image != want {
+			w.violate(neverWrong, "volume %s had %v at %s, but an export returns %v", db, want, stamp(at), x.image)
+		}
+		if x := w.inspectChoices(db, at, want); x.image != want {
+			w.violate(neverGone, "no choice for %s has %v: %v", stamp(at), want, x.err)
+		}
+		w.pass(day)
+		w.save(db, 1, 2)
+	}
+}
+
+// A restore fails without a reply, and its request to create the volume arrives later. If the operator
+// has deleted the volume meanwhile, the request does not bring it back (K33). Otherwise the volume
+// appears, and is deleted then.
+func creationArrivesLate(w *world) {
+	db := w.begin(oneDay)
+	for _, first := range []fate{{lose: true}, {refuse: errTimeout}} {
+		attempts := 0
+		w.interfere = func(r *request, f *fate) {
+			if r.verb != "CreateVolume" {
+				return
+			}
+			if attempts++; attempts == 1 {
+				*f = first
+			} else {
+				f.late = 10 * time.Second
+			}
+		}
+		name := w.newName("clone")
+		w.finish(w.restore(db, db.now(), name, false))
+		w.run(time.Minute)
+		if _, err := w.main.admin.Volume(w.ctx, name); (err == nil) == first.lose {
+			w.violate(converges, "the operator has deleted volume %s: %v; looking it up gives the error %v", name, first.lose, err)
+		}
+	}
+	w.recover()
+	w.auditExpiry()
 }
 
 // No restore point counts while the metadata service is down (K2). The next leader must not call the

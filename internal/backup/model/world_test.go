@@ -152,7 +152,9 @@ func (w *world) pass(d time.Duration) {
 		}
 		w.skipAhead(min(step, left).Truncate(time.Millisecond))
 	}
-	w.reap()
+	if w.reap(); w.untidy {
+		w.tidy()
+	}
 }
 
 func (w *world) settle(limit time.Duration) {
