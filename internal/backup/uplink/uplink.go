@@ -1,0 +1,169 @@
+package uplink
+
+import (
+	"context"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/chain"
+	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/s3sync/objstore"
+	"github.com/sextantdisk/sextant/s3sync/pack"
+	"github.com/sextantdisk/sextant/s3sync/view"
+	"github.com/sextantdisk/sextant/volume"
+)
+
+// Options configure an uploader. The zero value uploads without backup records.
+type Options struct {
+	// Records and Cluster are set together. Without them, the uploader acts as in a cluster that
+	// keeps no records.
+	Records Records
+	Cluster Cluster
+	// Bulk is the gateway's budget for bulk reads (K42). If it is nil, each compaction has its own.
+	Bulk *bulk.Reader
+	// Damaged records the damage that a compaction finds (K39). It may be nil.
+	Damaged func(context.Context, objstore.Store, []view.Fault) error
+	// Rand is the source of writer IDs and jitter. It must be safe for concurrent use. The default
+	// is math/rand/v2.Uint64.
+	Rand func() uint64
+	// PackBytes is how much data fills a pack. The default is 16 MiB.
+	PackBytes block.ByteCount
+	// WaitingBytes bounds a volume's data that waits for the store (K6). The default is 128 MiB. All
+	// volumes together may have eight times as much.
+	WaitingBytes block.ByteCount
+	// PlanEvery is how often the backup settings and the generation are polled while a volume is
+	// open. The default is 5 seconds.
+	PlanEvery time.Duration
+}
+
+// Control is the agent's access to the uploader.
+type Control interface {
+	// Open starts the backup of a volume, like [volume.Archive.Opened].
+	Open(v Volume) volume.Backup
+	// Repair repairs the damage that an open volume's record lists (K39), and returns when the
+	// result is committed. If the damage needs a reset, it uploads the whole volume first. A
+	// session that the record shows as fenced is replaced. Error kinds: NotFound if the volume is
+	// not open here; Closed if its upload stops first.
+	Repair(ctx context.Context, id block.VolumeID) error
+	// Wait blocks until the sessions of a closed volume have stopped, and reports whether the last
+	// one committed that the backup has every write (K33). The answer is kept until the volume is
+	// opened again, or for at least a minute.
+	Wait(ctx context.Context, id block.VolumeID) (final bool, err error)
+	// Closing returns the closed volumes whose sessions are still uploading and may finish. It
+	// stops the sessions of an earlier generation, and calls Cluster.Generation to find them.
+	Closing() []block.VolumeID
+	// Fenced stops a session whose reports were refused. If its volume is open, another begins.
+	Fenced(f record.Fenced)
+	// Refresh reads the backup settings and the generation now, and retries whatever was refused.
+	// It does not block.
+	Refresh()
+}
+
+// Volume is an open volume as the uploader sees it. [volume.Tap] implements it, and its methods
+// have the full contracts. The model test implements it with block maps.
+type Volume interface {
+	Log
+	Segments
+	Lease
+
+	// Volume returns the volume's metadata as of when it was opened.
+	Volume() metadata.Volume
+	// Cluster returns the volume's cluster.
+	Cluster() block.ClusterID
+	// Lacks reports whether the volume still reads some blocks from the restore point that it was
+	// made from.
+	Lacks() bool
+	// Keys returns the wrapped keys, or nil if the volume is not encrypted.
+	Keys() *metadata.Keys
+	// Seal encrypts blocks in place, and returns each block's nonce and tag. It returns none if the
+	// volume is not encrypted.
+	Seal(i block.PGIndex, first block.Index, blocks []byte) ([]block.CipherMeta, error)
+}
+
+// Log is the gateway's memory of recently committed records. Only Sleep blocks.
+type Log interface {
+	// Begin makes each group that is created from now on retain its records for the backup. End
+	// stops all groups from retaining them. Again reports whether End was ever called.
+	Begin()
+	End()
+	Again() bool
+	// Cut returns the time and the last LSN issued (K1).
+	Cut() volume.Cut
+	// Groups visits the groups that have copies. For an open group, end is the last LSN of its log
+	// at the time it was opened. With busy, Groups may skip groups that retain no records.
+	Groups(busy bool, visit func(i block.PGIndex, open bool, end block.LSN))
+	// Take returns the committed records in (after, upTo]. linked is false if the first of
+	// them is no longer in memory.
+	Take(i block.PGIndex, after, upTo block.LSN) (r volume.Records, more, linked bool)
+	// Keep makes a group retain records from now on, and returns its last committed LSN, or 0
+	// if it is not open.
+	Keep(i block.PGIndex) block.LSN
+	// Sleep blocks until there may be records to take, busy returns true, done is closed, or
+	// Wake is called.
+	Sleep(done <-chan struct{}, busy func() bool)
+	Wake()
+}
+
+// Segments reads what the Log no longer has.
+type Segments interface {
+	// Fetch visits the records in (after, upTo]. Error kinds: NotFound or Corrupt if no log reaches
+	// back that far; Mismatch if the group never had a record with LSN after; Unavailable.
+	Fetch(ctx context.Context, i block.PGIndex, after, upTo block.LSN, visit func(volume.Records) error) error
+	// Changed returns the first block of each leaf (a range of wire.LeafBlocks blocks) that changed
+	// in (after, upTo].
+	Changed(ctx context.Context, i block.PGIndex, after block.LSN) (leaves []block.Index, upTo block.LSN, err error)
+	// Read reads up to block.MaxRecordBlocks, and returns the LSN at which it read them. A group
+	// that has no copies yet is read from the restore point that the volume was made from. Error
+	// kinds: Corrupt or NotFound if the blocks are lost; Unavailable.
+	Read(i block.PGIndex, first block.Index, data []byte) (at block.LSN, err error)
+}
+
+// Lease makes requests to the metadata service under the volume's epoch.
+type Lease interface {
+	// Confirm renews the lease now.
+	Confirm() error
+	// Confirmed returns when the last successful renewal was sent, on the clock of Cut.Now (K2).
+	Confirmed() time.Duration
+	// Forget, ForgetOrigin and Oldest serve compaction: see [volume.Tap].
+	Forget(ctx context.Context, before time.Time) ([]metadata.Snapshot, error)
+	ForgetOrigin(ctx context.Context) error
+	Oldest(ctx context.Context, epoch block.VolumeEpoch) error
+}
+
+var _ Volume = (*volume.Tap)(nil)
+
+// Rule returns what a record says about the stored history, for view.Volume.Survey.
+func Rule(r *record.Record) *chain.Rule {
+	rule := &chain.Rule{Head: client.NameOf(r.Head.Pack), Digest: pack.Digest(r.Head.Digest), Adopting: r.OwesAdoption()}
+	rule.Judge = func(n pack.Name) chain.Verdict {
+		switch r.Judge(client.PackOf(n)) {
+		case record.Superseded:
+			return chain.Superseded
+		case record.Disowned, record.Foreign:
+			return chain.Foreign
+		default:
+			return chain.Eligible
+		}
+	}
+	if s := r.Session; s.Epoch > r.Head.Pack.Epoch {
+		rule.First = pack.Name{Epoch: s.Epoch, Number: 1, Writer: pack.Writer(s.Writer)}
+	}
+	for _, d := range r.Damage {
+		if !d.Repaired && len(d.Extents) == 0 && d.Object != "" {
+			rule.Unreadable = append(rule.Unreadable, objstore.Key(d.Object))
+		}
+	}
+	return rule
+}
+
+// Head converts the last pack of a history to a record.Head.
+func Head(end *chain.End) record.Head {
+	h := record.Head{Pack: client.PackOf(end.Name), Digest: record.Digest(end.Digest)}
+	if end.Complete.Number != 0 {
+		h.Point = client.PointOf(end.Complete)
+	}
+	return h
+}
