@@ -67,7 +67,7 @@ func flushBackup(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 
 func claimCommand() *cli.Command {
 	return &cli.Command{
-		Name: "claim", Usage: "take the backup store back after a copy of this cluster has written to it",
+		Name: "claim", Usage: "take the backup store back after a copy of this cluster has used it",
 		Description: describe(`
 			If a copy of this cluster has written to the backup store, backups stop until you run this command.
 			Stop the copy first, or give it another backup address.
