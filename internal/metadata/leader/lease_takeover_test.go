@@ -94,7 +94,7 @@ func TestL15VolumeStaysAfterTwoDisplacements(t *testing.T) {
 		switch {
 		case !step.refused && err == nil:
 			v = moved
-		case !step.refused || !errors.Is(err, block.Held) || !strings.Contains(err.Error(), "under the client name vm1"):
+		case !step.refused || !errors.Is(err, block.Held) || !strings.Contains(err.Error(), "under the name vm1"):
 			t.Fatalf("step %d: %v, want refused %v", i, err, step.refused)
 		}
 	}
