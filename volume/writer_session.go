@@ -23,7 +23,7 @@ type writerSession struct {
 	clean bool
 	// emptyUntil is the time until which a former gateway may still read a group that is created
 	// now as never written. knownUntil is the corresponding time for groups that were created
-	// before the previous epoch began, or by the gateway that held that epoch. See unplaced_groups.go.
+	// before the previous epoch began, or by the gateway that held that epoch. See unallocated_protection_groups.go.
 	emptyUntil, knownUntil pg.Time
 	log                    *slog.Logger
 

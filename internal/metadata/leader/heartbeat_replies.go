@@ -17,7 +17,7 @@ type notices struct {
 		scrub    map[block.NodeID]bool              // nodes that should start a scrub
 		trusted  map[metadata.SegmentRef]trustOrder // stale copies declared complete
 		changed  map[block.VolumeID]time.Time       // when each volume's segment descriptors became outdated
-		complete map[block.VolumeID]time.Time       // when each volume was reported complete; see origin_copy.go
+		complete map[block.VolumeID]time.Time       // when each volume was reported complete; see finish_lazy_restore.go
 		missing  map[block.NodeID][][]byte          // volumes of which each node lacks copies; see missing_copies.go
 	}
 }
