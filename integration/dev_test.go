@@ -46,15 +46,16 @@ func startDev(tb testing.TB) (d *cluster.Daemon, uri func() string) {
 	return d, func() string { return "nbd://" + d.Addr("nbd") + "/default" }
 }
 
-// schedulerTimes returns how long the threads of a process have run, and how long they have waited
-// for a CPU. Both are 0 if the kernel does not keep these statistics.
+// schedulerTimes returns the CPU time of a process, and the longest that any one of its threads has
+// spent waiting for a CPU. The threads' waits overlap, so their sum would be too generous. Both times
+// are 0 if the kernel does not keep these statistics.
 func schedulerTimes(pid int) (ran, queued time.Duration) {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
 	for _, path := range threads {
 		var r, q time.Duration
 		text, _ := os.ReadFile(path) // a thread that has exited counts as 0
 		if _, err := fmt.Sscan(string(text), &r, &q); err == nil {
-			ran, queued = ran+r, queued+q
+			ran, queued = ran+r, max(queued, q)
 		}
 	}
 	return ran, queued
@@ -72,7 +73,7 @@ func mustBeReady(tb testing.TB, d *cluster.Daemon, within time.Duration) {
 		}
 		took := time.Since(start)
 		ran, queued := schedulerTimes(d.Pid())
-		tb.Logf("ready after %v; its threads ran for %v, and waited %v for a CPU", took, ran, queued)
+		tb.Logf("ready after %v; it ran for %v, and waited %v for a CPU", took, ran, queued)
 		if took <= within || max(took-queued, ran) <= within {
 			return
 		}
