@@ -5,10 +5,11 @@
 // writev, so no other goroutine has to be woken. Messages that arrive during a write are queued,
 // and the writing goroutine sends them next. This is the "boxcar" of the SIGMOD 2017 paper on
 // Aurora, without its timer. Data that the socket does not accept immediately is left to a
-// background goroutine, which may block on the peer.
+// background goroutine, which may block on the peer. On a machine with more than four processors,
+// long writes are left to it too, so that one sender can keep several connections busy.
 //
 //	Queue ──► pending ──swap──► out ──try──► socket     (the caller of Flush)
-//	                             └──EAGAIN, partial──► background goroutine
+//	                             └──EAGAIN, partial, long──► background goroutine
 //
 // A simpler design, with a channel to one writer goroutine per connection, was rejected. It costs a
 // wake-up for every single reply, which on a loaded machine takes longer than the write itself.
@@ -26,8 +27,8 @@
 //     or when the connection fails or is closed.
 //   - Queue and Flush never wait for the peer.
 //
-// Goroutines: each Writer has one, from New to Close. It sleeps unless a write could not complete
-// immediately. Queue, Flush, Drain and Close may be called from any goroutine. The writing
-// goroutine calls Release and onError without holding a Writer lock. These callbacks must not
-// block, and must not call Drain or Close.
+// Goroutines: each Writer has one, from New to Close. It sleeps unless a write is long or could not
+// complete immediately. Queue, Flush, Drain and Close may be called from any goroutine. The
+// writing goroutine calls Release and onError without holding a Writer lock. These callbacks must
+// not block, and must not call Drain or Close.
 package batchwriter

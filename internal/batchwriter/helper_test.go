@@ -7,8 +7,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"math"
 	"net"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,6 +115,7 @@ func (c *counter) Release() { c.n.Add(1) }
 // fill writes to w until the connection's buffers are full. The peer must not be reading.
 func fill(t *testing.T, w *Writer, owner Releaser) {
 	t.Helper()
+	w.handOff = math.MaxInt64 // so that a hand-off means a full socket
 	body := make([]byte, 1<<20)
 	for w.Stats().HandOffs == 0 {
 		if err := w.Queue(nil, body, owner); err != nil {
@@ -120,4 +123,10 @@ func fill(t *testing.T, w *Writer, owner Releaser) {
 		}
 		w.Flush()
 	}
+}
+
+// newOn returns a Writer that behaves as on a machine with the given number of processors.
+func newOn(processors int, conn net.Conn) *Writer {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(processors))
+	return New(conn, nil)
 }

@@ -2,7 +2,9 @@ package batchwriter
 
 import (
 	"context"
+	"math"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -12,6 +14,27 @@ import (
 // maxRounds is the number of writes after which Flush leaves the rest to the background goroutine,
 // so that a busy connection cannot hold its caller indefinitely.
 const maxRounds = 16
+
+// A caller that flushes several Writers would copy and encrypt their data one after another. So on
+// a machine with processors to spare, Flush leaves long writes to the background goroutines, which
+// run in parallel. From these sizes on, a write takes much longer than waking a goroutine.
+const (
+	longWrite       = 128 << 10
+	longSealedWrite = 16 << 10
+	// fewProcessors is the largest GOMAXPROCS at which the caller still does long writes itself.
+	fewProcessors = 4
+)
+
+// handOffSize returns the number of queued bytes from which Flush does not write to conn itself.
+func handOffSize(conn net.Conn) int64 {
+	if runtime.GOMAXPROCS(0) <= fewProcessors {
+		return math.MaxInt64
+	}
+	if _, ok := conn.(Sealer); ok {
+		return longSealedWrite
+	}
+	return longWrite
+}
 
 // Piece is part of a message for QueueAll: a head, which is copied, followed by a body, which is
 // not. Either may be empty. Owner, if not nil, is released when the piece has been sent or dropped.
@@ -29,6 +52,7 @@ type Writer struct {
 	wake    chan struct{} // passes the right to write to the background goroutine
 	done    chan struct{} // closed when the background goroutine has ended
 
+	handOff  int64 // see handOffSize
 	lowWater int64 // see NotifyBelow
 	onLow    func()
 
@@ -61,6 +85,7 @@ func New(conn net.Conn, onError func(error)) *Writer {
 		conn:    conn,
 		sink:    newSink(conn),
 		onError: onError,
+		handOff: handOffSize(conn),
 		wake:    make(chan struct{}, 1),
 		done:    make(chan struct{}),
 	}
@@ -142,7 +167,7 @@ func (w *Writer) Flush() {
 	w.mu.writing = true
 	w.takeLocked()
 	w.mu.Unlock()
-	for range maxRounds {
+	for round := 0; round < maxRounds && w.queued.Load() < w.handOff; round++ {
 		n, err := w.sink.try(&w.out)
 		if err != nil {
 			w.fail(err)

@@ -75,6 +75,37 @@ func TestManyMessagesAreOneWrite(t *testing.T) {
 	}
 }
 
+// With many processors, the caller of Flush leaves a long write to the background goroutine, although
+// the socket has room. It still does a shorter write itself, and every write with few processors.
+func TestLongWritesAreHandedOff(t *testing.T) {
+	for _, c := range []struct {
+		kind             string
+		processors, size int
+		handOffs         int64
+	}{
+		{"tcp", 5, 128<<10 - 1, 0}, {"tcp", 5, 128 << 10, 1}, {"tcp", 4, 128 << 10, 0},
+		{"sealed", 5, 16<<10 - 1, 0}, {"sealed", 5, 16 << 10, 1}, {"sealed", 4, 128 << 10, 0},
+	} {
+		ours, _ := pair(t, c.kind)
+		w := newOn(c.processors, ours)
+		w.sink = bottomless{}
+		var own counter
+		if err := errors.Join(w.Queue(nil, make([]byte, c.size), &own), w.Drain(testContext(t))); err != nil {
+			t.Fatal(err)
+		}
+		if got := w.Stats().HandOffs; got != c.handOffs || own.n.Load() != 1 {
+			t.Errorf("%+v: %d hand-offs and %d releases", c, got, own.n.Load())
+		}
+		w.Close()
+	}
+}
+
+// bottomless is a sink that always has room.
+type bottomless struct{}
+
+func (bottomless) try(b *batch) (int, error)    { return len(b.pieces[b.next]), nil }
+func (s bottomless) send(b *batch) (int, error) { return s.try(b) }
+
 // A batch may have more pieces than one writev accepts, and more heads than fit in one chunk.
 func TestPiecesBeyondOneWrite(t *testing.T) {
 	for _, kind := range kinds {
@@ -123,11 +154,16 @@ func message(sender, seq, length int) (head, body []byte) {
 // Many senders send bodies of all sizes, and the peer reads in uneven pieces. Every message must
 // arrive whole and in its sender's order, and every owner must be released once.
 func TestStormKeepsMessagesWholeAndInOrder(t *testing.T) {
+	t.Run("few processors", func(t *testing.T) { storm(t, fewProcessors) })
+	t.Run("many processors", func(t *testing.T) { storm(t, fewProcessors+1) })
+}
+
+func storm(t *testing.T, processors int) {
 	const senders, each = 8, 300
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			ours, theirs := pair(t, kind)
-			w := New(ours, nil)
+			w := newOn(processors, ours)
 			defer w.Close()
 			owners := make([]counter, senders*each*2)
 			var wg sync.WaitGroup
