@@ -99,6 +99,7 @@ const tuneTimeout = time.Second
 func (d Device) tune() error {
 	failed := waitUpTo(tuneTimeout, runIsolated(func() error {
 		err := errors.Join(d.setQueue("io_timeout", ioTimeoutMillis), d.drain())
+		d.raiseReadAhead()                                                   // after drain, which may reset it
 		runIsolated(func() error { return d.setQueue("scheduler", "none") }) // any other scheduler also works
 		return err
 	}))
@@ -109,6 +110,22 @@ func (d Device) tune() error {
 // finish all such requests before they apply the setting, even if its value does not change.
 func (d Device) drain() error { return d.setQueue("max_sectors_kb", "1024") }
 
+// The kernel's default for read_ahead_kb, and the value that replaces it.
+const (
+	defaultReadAheadKiB = "128"
+	readAheadKiB        = "2048"
+)
+
+// raiseReadAhead replaces the kernel's default read-ahead, and keeps any other value, which the
+// operator has chosen (A16). Some kernels return to the default on every drain and resize. It may
+// wait for the requests in flight. Errors are ignored, because they only cost speed.
+func (d Device) raiseReadAhead() {
+	text, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/queue/read_ahead_kb", sysBlock, d.Index))
+	if err == nil && strings.TrimSpace(string(text)) == defaultReadAheadKiB {
+		_ = d.setQueue("read_ahead_kb", readAheadKiB)
+	}
+}
+
 // tuned reports whether the device's io_timeout is ioTimeoutMillis (A1). Any change to the driver's
 // request timeout overwrites io_timeout.
 func (d Device) tuned() bool {
@@ -116,7 +133,7 @@ func (d Device) tuned() bool {
 	return err == nil && strings.TrimSpace(string(text)) == ioTimeoutMillis
 }
 
-// presetWait is how long presetTimeout waits for the kernel.
+// presetWait is how long the helper waits for a setting that the kernel may also apply later.
 const presetWait = 100 * time.Millisecond
 
 // presetTimeout sets io_timeout to ioTimeoutMillis (A1) before the device gets a socket, so that no

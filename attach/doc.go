@@ -1,5 +1,5 @@
 // Package attach keeps a volume attached to the Linux kernel's nbd driver across gateway failures
-// (rules A1 to A14 in docs/internals/block-device.md). The kernel talks to the gateway directly,
+// (rules A1 to A16 in docs/internals/block-device.md). The kernel talks to the gateway directly,
 // and a helper process gives it a new socket whenever the old one dies.
 //
 // The package relays data only if TLS is used. It neither mounts nor formats; package cli runs

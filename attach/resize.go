@@ -128,6 +128,7 @@ func (k *Supervisor) grow(size block.ByteCount) {
 		return
 	}
 	log.Info("resized the device to match its volume")
+	_ = waitUpTo(presetWait, runIsolated(func() error { k.device.raiseReadAhead(); return nil })) // it cannot fail
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.mu.status.Size = size

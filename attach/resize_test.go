@@ -36,10 +36,12 @@ func TestA8OnlyALiveDeviceGrows(t *testing.T) {
 	defer s.shutdown()
 	driver := &resizeDriver{busy: func() {}}
 	k := &Supervisor{cfg: Config{Driver: driver, Logger: slog.New(slog.DiscardHandler)}, device: Device{Size: block.MiB}, socket: s}
+	k.device.Index = sysfs(t, map[string]string{"queue/read_ahead_kb": defaultReadAheadKiB}).Index
 	k.machine, _ = newStateMachine(1, 0, false, 0)
 	k.setStatus("one", "")
 
 	k.grow(3 * block.MiB)
+	awaitQueue(t, "read_ahead_kb", readAheadKiB)
 	k.setStatus("another", "")
 	k.grow(2 * block.MiB)
 	k.machine.phase = phaseVerifying

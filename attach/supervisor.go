@@ -145,6 +145,10 @@ func Attach(ctx context.Context, cfg Config) (*Supervisor, error) {
 	return k, nil
 }
 
+// writeCacheFlags are NBD_FLAG_SEND_FLUSH and NBD_FLAG_SEND_FUA. They would make the kernel assume a
+// volatile write cache and flush it, although every acknowledged write is already durable (A15).
+const writeCacheFlags = uint16(1<<2 | 1<<3)
+
 func (k *Supervisor) create(s *socket, e greet.Export) error {
 	name, err := greet.ParseName(e.Name)
 	if err != nil {
@@ -155,7 +159,7 @@ func (k *Supervisor) create(s *socket, e greet.Export) error {
 		e.Flags |= greet.ReadOnly
 	}
 	d.Index, err = k.cfg.Driver.Connect(nbdlink.Device{
-		Index: k.cfg.Index, Chosen: k.cfg.Chosen, Size: e.Size, BlockSize: block.Size, Flags: e.Flags,
+		Index: k.cfg.Index, Chosen: k.cfg.Chosen, Size: e.Size, BlockSize: block.Size, Flags: e.Flags &^ writeCacheFlags,
 		Patience: k.cfg.Patience, Backend: d.backend(), Socket: int(s.file.Fd()),
 	})
 	if err != nil {

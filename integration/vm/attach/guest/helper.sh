@@ -25,6 +25,8 @@ cat /tmp/one /tmp/two
 [ $attached -gt 0 ] && [ "$(helpers)" = 1 ] && [ "$(sextant attach | wc -l)" = 2 ] || fail "$attached of two have attached it, $(helpers) helpers run"
 if sextant attach v --gateway $gateways --foreground 2> /tmp/said; then fail "there are two helpers"; fi
 grep "another process on this machine already keeps volume v attached" /tmp/said
+[ "$(cat /sys/block/nbd0/queue/write_cache)" = "write through" ] || fail "the kernel assumes a write cache"
+until [ "$(cat /sys/block/nbd0/queue/read_ahead_kb)" = 2048 ]; do sleep 0.05; done
 head -c 65536 /tools/sextant > /tmp/data
 dd if=/tmp/data of=/dev/nbd0 bs=64k oflag=direct 2> /dev/null
 

@@ -41,6 +41,7 @@ room() { df -k /mnt/$1 | awk 'END {print $(NF - 4)}'; }
 file_systems_grow() {
   for disk in nbd0 nbd1; do
     until [ "$(cat /sys/block/$disk/size)" = $((size * 2048)) ]; do sleep 0.1; done
+    until [ "$(cat /sys/block/$disk/queue/read_ahead_kb)" = 2048 ]; do sleep 0.1; done
   done
   ext4=$(room ext4) xfs=$(room xfs)
   resize2fs /dev/nbd0
