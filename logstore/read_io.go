@@ -53,6 +53,22 @@ func (r *ReadResult) tryCache() (done bool, err error) {
 	return true, r.end(err)
 }
 
+// Prefetch asks the kernel to start reading everything that Finish will need, and does not wait for
+// it. TryReadAt starts at most the first missing piece. Reads that are finished one after another
+// can thus wait for the disk together. Prefetch does nothing for a long read, which bypasses the
+// page cache.
+func (r *ReadResult) Prefetch() {
+	if len(r.Sums) >= directReadMin/format.PageSize {
+		return
+	}
+	for left := r.todo; len(left) > 0; {
+		n := mergeablePieces(left)
+		first := &left[0]
+		first.file.reader.WillNeed(offset(first.page), int((left[n-1].end() - first.page).Bytes()))
+		left = left[n:]
+	}
+}
+
 // Finish reads from the disk what TryReadAt did not find in the page cache. Error kinds: Corrupt,
 // Unavailable.
 func (r *ReadResult) Finish() error {

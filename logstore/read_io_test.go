@@ -97,6 +97,31 @@ func TestAdjacentBlocksAreReadTogether(t *testing.T) {
 	}
 }
 
+// TestPrefetchAsksForEveryPiece checks that Prefetch covers all scattered blocks of a short read, and
+// keeps a long read out of the page cache.
+func TestPrefetchAsksForEveryPiece(t *testing.T) {
+	faults := faultfs.Wrap(newDisk())
+	g := create(t, open(t, faults, small()), 1)
+	const long = directReadMin / format.PageSize
+	for i := range long { // the gaps are too long for one read to span
+		k := block.Seq(2*i + 1)
+		put(t, g, write(lsn(1, k), g.SCL(), block.Index(i), 1), write(lsn(1, k+1), lsn(1, k), 5000, maxGap+1))
+	}
+	var asked atomic.Int64
+	faults.Add(faultfs.Rule{Ops: faultfs.WillNeed, Advice: func(_ vfs.Offset, n int) { asked.Add(int64(n)) }})
+	for n, want := range map[block.Count]int64{long - 1: long - 1, long: 0} {
+		r := ReadResult{Buf: make([]byte, long*block.Size)}
+		if done, err := g.TryReadAt(g.SCL(), 0, n, &r); done || err != nil {
+			t.Fatalf("done %v, %v", done, err)
+		}
+		r.Prefetch()
+		if got := asked.Swap(0); got != want*block.Size {
+			t.Errorf("a read of %d blocks prefetched %d bytes, want %d blocks", n, got, want)
+		}
+		must(t, r.Finish())
+	}
+}
+
 // TestGentleReads checks that a gentle read of scattered blocks returns the same data as a normal
 // one, and reports read errors.
 func TestGentleReads(t *testing.T) {

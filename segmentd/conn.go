@@ -36,7 +36,8 @@ type conn struct {
 	w     *batchwriter.Writer
 	log   *slog.Logger
 
-	round    *round // messages received but not yet answered
+	round    *round    // messages received but not yet answered
+	reads    readBatch // the round's short reads that wait for the disk
 	finisher finisher
 	head     []byte // scratch for encoding
 	// tasks tracks the connection's goroutines that read from disk or create segments.
@@ -62,6 +63,7 @@ func (s *Server) serve(from *client) {
 	c.w = batchwriter.New(link, func(error) { nc.Close() })
 	defer c.w.Close()
 	defer c.tasks.Wait()
+	defer c.reads.finish(c) // a read that has begun holds its buffer and its log files
 	c.round = &round{c: c}
 	c.finisher.init()
 	defer func() { c.round.abandon() }()
@@ -128,7 +130,7 @@ func (c *conn) loop() error {
 		if err := c.handle(h, meta); err != nil {
 			return err
 		}
-		if c.r.Buffered() && !c.round.full() {
+		if c.r.Buffered() && !c.round.full() && len(c.reads.ops) < wire.ReadBatch {
 			if c.w.QueuedBytes() >= flushBytes {
 				c.w.Flush()
 			}
@@ -184,6 +186,7 @@ func (c *conn) handle(h wire.Header, meta []byte) error {
 // batch is small and the finisher is idle. Otherwise it passes the batch to the finisher, which
 // waits in another goroutine.
 func (c *conn) endRound() {
+	c.finishReads()
 	if c.round.empty() {
 		c.w.Flush()
 		return

@@ -8,7 +8,7 @@
 // accumulate in the socket and become the next batch, called a round. The first waiter writes and
 // flushes for all the others (package logstore), so a single connection needs no hand-off between
 // goroutines. Only for a large round does a second goroutine wait for the disk, while the first
-// receives the next round.
+// receives the next round. The short reads of a round also wait for the disk together (R32).
 //
 // Other packages decide what is complete and durable (logstore), which writers are accepted or
 // refused (segmentd/segment), and placement and membership (metadata).

@@ -37,8 +37,8 @@ func (c *conn) admitRead(h wire.Header, meta []byte, m *wire.Read) (*replica, er
 }
 
 // handleRead serves blocks as of the requested LSN (R11). If they are in memory, it replies
-// immediately. Otherwise it reads from disk inline if there is no other work, or else in a new
-// goroutine.
+// immediately. Otherwise a short read joins the round's batch (R32). A long one waits for the disk
+// inline if there is no other work, or else in a new goroutine.
 func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	var m wire.Read
 	rep, err := c.admitRead(h, meta, &m)
@@ -59,16 +59,16 @@ func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	switch {
 	case done || err != nil:
 		o.reply(err)
-	case !c.r.Buffered() && !c.s.diskReads.slow() || !c.s.diskReads.enter(m.Count):
-		o.finish()
+	case m.Count < wire.LongRead:
+		c.reads.add(o, m.Count)
+	case !c.r.Buffered() && len(c.reads.ops) == 0 && !c.s.diskReads.slow() || !c.s.diskReads.enter(m.Count):
+		c.s.diskReads.observe(o.finish())
 	default:
-		c.tasks.Add(1)
-		go func() {
-			defer c.tasks.Done()
+		c.tasks.Go(func() {
 			defer c.s.diskReads.leave(m.Count)
-			o.finish()
+			c.s.diskReads.observe(o.finish())
 			c.w.Flush()
-		}()
+		})
 	}
 	return nil
 }
@@ -102,11 +102,11 @@ func (c *conn) handleMap(h wire.Header, meta []byte) error {
 }
 
 const (
-	// diskReadBytes limits the bytes that background reads have in flight, across all connections.
-	// It thereby also limits the number of their goroutines.
+	// diskReadBytes limits the bytes that batches and background reads have in flight, across all
+	// connections. It thereby also limits the number of their goroutines.
 	diskReadBytes = 64 * block.MiB
-	// slowDisk is the read latency above which a disk read gets its own goroutine even if there is
-	// no other work, so that it does not delay the next request.
+	// slowDisk is the read latency above which a batch or a long read gets its own goroutine even if
+	// there is no other work, so that it does not delay the next request.
 	slowDisk = 300 * time.Microsecond
 )
 
@@ -123,7 +123,7 @@ func newDiskReads() *diskReads {
 func (d *diskReads) enter(n block.Count) bool { return d.slots.TryAcquire(int64(n) * block.Size) }
 func (d *diskReads) leave(n block.Count)      { d.slots.Release(int64(n) * block.Size) }
 
-// busy reports whether any background read is in progress.
+// busy reports whether any batch or background read is in progress.
 func (d *diskReads) busy() bool {
 	if !d.slots.TryAcquire(int64(diskReadBytes)) {
 		return true
@@ -174,13 +174,15 @@ func (o *readOp) recycle() {
 	readOps.Put(o)
 }
 
-// finish reads the blocks that were not in memory, and queues the reply.
-func (o *readOp) finish() {
+// finish reads the blocks that were not in memory, and queues the reply. It returns how long the
+// read took.
+func (o *readOp) finish() time.Duration {
 	s := o.c.s
 	start := s.clock.Now()
 	err := o.res.Finish()
-	s.diskReads.observe(s.clock.Now().Sub(start))
+	waited := s.clock.Now().Sub(start)
 	o.reply(err)
+	return waited
 }
 
 // reply queues the reply; err is the result of the read. The checksums were verified during the

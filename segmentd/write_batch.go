@@ -16,9 +16,10 @@ const (
 	// roundBytes and roundFrames limit what a connection receives before it waits for the disk.
 	roundBytes  = 4 * block.MiB
 	roundFrames = 64
-	// longRound is the size from which a second goroutine, the finisher, waits for the disk. At
-	// that size, receiving the next round takes about as long as the wait.
-	longRound = 128 * block.KiB
+	// longRound is the size from which a second goroutine, the finisher, waits for the disk, so
+	// that the next round is received meanwhile. It must be well below the size of wire.Reader's
+	// buffer: a round of short records ends with that buffer, even if the socket has more.
+	longRound = 32 * block.KiB
 )
 
 // round is a batch of messages from one connection that wait for the disk together. One goroutine

@@ -13,6 +13,13 @@ const MaxMapRuns = 4096
 // MaxReadBlocks limits the size of one READ, so that its reply fits in MaxPayload.
 const MaxReadBlocks = block.Count(MaxPayload / block.Size)
 
+// A daemon serves the READs of fewer than LongRead blocks (64 KiB) that arrive together in batches
+// of up to ReadBatch (R32). Gateways rely on that only to estimate latencies.
+const (
+	LongRead  block.Count = 16
+	ReadBatch             = 64
+)
+
 // Read asks for blocks as of an LSN (rule R11). MAP has the same shape and
 // may span a whole protection group.
 //
