@@ -26,7 +26,7 @@ func nbdCommand() *cli.Command {
 			stringFlag("listen", "", "HOST:PORT for NBD clients"),
 			stringFlag("socket", "", "Unix socket for NBD clients"),
 			metadataFlag(),
-			stringFlag("zone", "", "availability zone of this gateway"),
+			stringFlag("zone", "", "availability zone of this gateway; reads prefer the copies in this zone"),
 			boolFlag("force", "take volumes over from other gateways, even running ones; at most once per volume"),
 			durationFlag("hold", gateway.DefaultIOTimeout, "I/O timeout: how long requests wait for a write quorum, such as 30s or 5min; 0 means the default"),
 			volumeKeysFlag(),
@@ -60,7 +60,7 @@ func runNBD(c *cli.Context) error {
 		return err
 	}
 	cfg := gateway.Config{
-		Listen: c.String("listen"), Socket: c.String("socket"), Description: c.String("zone"),
+		Listen: c.String("listen"), Socket: c.String("socket"), Description: c.String("zone"), Zone: block.Zone(c.String("zone")),
 		Takeover: c.Bool("force"), IOTimeout: c.Duration("hold"), TLS: clientTLS,
 	}
 	if clientTLS.Enabled() {

@@ -44,7 +44,7 @@ func TestCorruptionIsDetectedAndRepaired(t *testing.T) {
 			tool(t, "libnbd-bin", "nbdcopy", "--flush", image, c.URI(0, "v"))
 			sextant, _ := operator(t, c)
 			sextant("status", "--wait", "healthy", "--timeout", "2m") // the victim has all the data
-			victim, segment := mustHome(t, c, "v")
+			victim, segment := mustFirstCopy(t, c, "v")
 			log := filepath.Join(c.DataDir(victim), "log")
 			// The log can be inspected only while the daemon is stopped.
 			if err := victim.Stop(); err != nil {
@@ -219,9 +219,9 @@ func descriptorPlace(t *testing.T, dir, _ string) (p place) {
 	return p
 }
 
-// mustHome returns the daemon that serves reads for a volume's first group, and the ID of its
+// mustFirstCopy returns a daemon that has a copy of a volume's first group, and the ID of its
 // segment.
-func mustHome(t *testing.T, c *cluster.Cluster, volume string) (*cluster.Daemon, string) {
+func mustFirstCopy(t *testing.T, c *cluster.Cluster, volume string) (*cluster.Daemon, string) {
 	t.Helper()
 	out, err := c.Sextant(t.Context(), "pg", "show", volume, "0", "--output", "json")
 	if err != nil {

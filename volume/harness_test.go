@@ -157,6 +157,7 @@ type fakeMetadata struct {
 	held     int                      // how many openings to refuse because another gateway has the volume
 	rewrite  bool                     // old data is to be re-encrypted with the newest data key
 	verify   int                      // if not 0, reads are verified, and this is the number of zones
+	zones    int                      // the number of zones, if reads are not verified; 0 means one
 	gone     int                      // data keys dropped
 }
 
@@ -275,6 +276,7 @@ type system struct {
 	from  Origin          // the volume's origin, if it has one
 	keys  []block.DataKey // the volume's keys, if it is encrypted
 	certs *certs.Peers    // for the next gateway
+	zone  block.Zone      // of the next gateway
 	// certify creates certificates for a node, or for the gateway if node is -1.
 	certify func(name certs.Name, node int) *certs.Peers
 }
@@ -330,7 +332,7 @@ type gateway struct {
 func (s *system) pool() *Pool { return s.poolOn(clock.Real()) }
 
 func (s *system) poolOn(c clock.Clock) *Pool {
-	return NewPool(PoolConfig{Cluster: testCluster, Name: "test", Clock: c, Logger: silence, Certs: s.certs,
+	return NewPool(PoolConfig{Cluster: testCluster, Name: "test", Clock: c, Logger: silence, Certs: s.certs, Zone: s.zone,
 		Resolve: func(_ context.Context, name block.NodeID) (string, error) {
 			for _, n := range s.nodes {
 				if n.name == name {

@@ -15,6 +15,8 @@ type membership struct {
 	quorum  *quorum.Config
 	members []metadata.Segment
 	links   []*link
+	// readOrder lists the member numbers in use, the home first. See orderForReads.
+	readOrder []quorum.Member
 }
 
 // newMembership returns the membership for cfg. before is the previous quorum configuration, and of
@@ -42,6 +44,7 @@ func newMembership(p *Pool, of metadata.Quorum, before *quorum.Config, cfg metad
 			}
 		}
 	}
+	r.readOrder = r.orderForReads(p.cfg.Zone)
 	return r, nil
 }
 

@@ -89,16 +89,17 @@ func (c *readConn) flush() {
 	}
 }
 
-// unresponsive reports whether the daemon has not replied to its outstanding requests for a while.
-func (c *readConn) unresponsive() bool {
-	return c.l.pool.watchTime.Load()-c.lastProgress.Load() >= int64(rehedgeDelay)
+// silence returns how long the daemon has not replied. It is meaningful only while requests are
+// outstanding.
+func (c *readConn) silence() time.Duration {
+	return time.Duration(c.l.pool.watchTime.Load() - c.lastProgress.Load())
 }
+
+// unresponsive reports whether the daemon has not replied to its outstanding requests for a while.
+func (c *readConn) unresponsive() bool { return c.silence() >= rehedgeDelay }
 
 // up reports whether the read connection is up.
 func (c *readConn) up() bool { return c.out.Load() != nil }
-
-// cost returns the expected latency of one more read from this daemon.
-func (c *readConn) cost() int64 { return c.ewma.Load() * (1 + c.inFlight.Load()) }
 
 // submit queues a request. encode builds the frame for the tag that it is given. submit returns
 // false if the connection is down.
@@ -245,6 +246,7 @@ func (c *readConn) handleData(b *outbox, h wire.Header, meta []byte, d *wire.Dat
 		return r.Skip(h.PayloadLen)
 	}
 	if !sl.handler.claim() {
+		c.measureMean(c.l.pool.now() - sl.sent) // or a daemon that loses to every hedge would never seem slow
 		err := r.Skip(h.PayloadLen)
 		if err == nil {
 			sl.handler.skipped(b, c.l)
@@ -265,8 +267,7 @@ func (c *readConn) handleData(b *outbox, h wire.Header, meta []byte, d *wire.Dat
 // measure updates the smoothed mean latency and the p95 estimate. The estimate rises 19 times as
 // fast as it falls, so about one read in twenty exceeds it.
 func (c *readConn) measure(took time.Duration) {
-	mean := c.ewma.Load()
-	c.ewma.Store(mean + (int64(took)-mean)/8)
+	c.measureMean(took)
 	slow := c.p95.Load()
 	step := max(slow/64, 1000)
 	if int64(took) > slow {

@@ -2,8 +2,6 @@ package volume
 
 import (
 	"errors"
-	"math"
-	"math/bits"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +47,9 @@ type readOp struct {
 		waiting    int           // attempts that await a reply
 		hedged     time.Duration // when a hedge was last due; 0 if never
 		err        error
+		// frame and head hold the request until the connection has copied it.
+		frame [1]batchwriter.Piece
+		head  [160]byte
 	}
 }
 
@@ -115,7 +116,7 @@ func (o *readOp) send(b *outbox) bool {
 		o.mu.tried = o.mu.tried.Add(m)
 		o.mu.waiting++
 		l := o.membership.links[m]
-		if l.reads.submit(o, func(tag wire.Tag) []batchwriter.Piece { return o.encode(m, home, tag) }) {
+		if l.reads.submit(o, func(tag wire.Tag) []batchwriter.Piece { return o.encodeLocked(m, home, tag) }) {
 			b.link(l)
 			return true
 		}
@@ -127,45 +128,7 @@ func (o *readOp) send(b *outbox) bool {
 	return false
 }
 
-// rotateEvery is how often a group sends a read to the next member in rotation, however slow that
-// member seems. Otherwise a member with one bad latency sample would never be measured again, and
-// damage to its copy would be found too late. With six members, each gets 0.5% of the reads this
-// way.
-const rotateEvery = 32
-
-// chooseLocked picks one of the candidates that have not been tried. It picks the member that is
-// expected to reply first, but prefers the group's home (its default copy for reads) if the home is
-// at most twice as slow (R15). That keeps hot data in one daemon's page cache instead of spreading
-// it over six, and lets that daemon's disk see reads in client order. Different groups have
-// different homes. home reports whether m is the group's home.
-func (o *readOp) chooseLocked() (m quorum.Member, home, ok bool) {
-	var costs [quorum.MaxMembers]int64
-	var up quorum.Votes
-	least := int64(math.MaxInt64)
-	for left := uint32(o.mu.candidates &^ o.mu.tried); left != 0; left &= left - 1 {
-		m := quorum.Member(bits.TrailingZeros32(left))
-		if side := &o.membership.links[m].reads; side.up() {
-			costs[m], up = side.cost(), up.Add(m)
-			least = min(least, costs[m])
-		}
-	}
-	n := len(o.membership.links)
-	at := int(o.g.index) % len(o.membership.quorum.Sets[0].Members)
-	if turn := int(o.g.readCount.Add(1)); turn%rotateEvery == 0 {
-		if m := quorum.Member(turn / rotateEvery % n); up.Has(m) {
-			return m, false, true
-		}
-	}
-	for i := range n { // starting at the home
-		m := quorum.Member((at + i) % n)
-		if up.Has(m) && costs[m] <= 2*least {
-			return m, i == 0, true
-		}
-	}
-	return -1, false, false // no candidate is connected
-}
-
-func (o *readOp) encode(m quorum.Member, home bool, tag wire.Tag) []batchwriter.Piece {
+func (o *readOp) encodeLocked(m quorum.Member, home bool, tag wire.Tag) []batchwriter.Piece {
 	r := wire.Read{
 		Identity: o.g.identity(o.membership.members[m].ID),
 		At:       o.at, Block: o.block, Count: o.count, Home: home,
@@ -174,7 +137,8 @@ func (o *readOp) encode(m quorum.Member, home bool, tag wire.Tag) []batchwriter.
 	if o.dst == nil {
 		typ = wire.TypeMap
 	}
-	return []batchwriter.Piece{{Head: r.Append(make([]byte, 0, 160), typ, tag)}}
+	o.mu.frame[0].Head = r.Append(o.mu.head[:0], typ, tag)
+	return o.mu.frame[:]
 }
 
 // parkLocked gives up on this read point, because no member that can serve it has answered. The

@@ -13,7 +13,7 @@ import (
 
 // zoneOf returns the zone of node k.
 func (m *fakeMetadata) zoneOf(k int) block.Zone {
-	return block.Zone("xyz"[k%max(m.verify, 1):][:1])
+	return block.Zone("xyz"[k%max(m.verify, m.zones, 1):][:1])
 }
 
 // TestE10NoSingleCopyIsTrusted gives one node an old version of a block with a valid tag, or

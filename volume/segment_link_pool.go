@@ -21,6 +21,8 @@ type PoolConfig struct {
 	Certs   *certs.Peers // nil disables TLS
 	// Resolve returns a node's current address.
 	Resolve func(ctx context.Context, node block.NodeID) (string, error)
+	// Zone is this gateway's zone, whose copies it prefers for reads (R31). It may be empty.
+	Zone block.Zone
 }
 
 // Pool holds one link to each segment daemon, shared by all volumes of a gateway.

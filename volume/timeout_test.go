@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/batchwriter"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/slab"
@@ -59,6 +58,7 @@ func scriptedOver(t *testing.T, v *Volume, fake *clock.Fake, links pg.Links) *sc
 		r.links[i] = &link{pool: v.cfg.Pool, log: v.log}
 		r.links[i].reads.init(r.links[i])
 	}
+	r.readOrder = r.orderForReads("")
 	g := &group{v: v, placedIn: 1}
 	g.mu.timedOut.all = &v.timedOut
 	g.membership.Store(r)
@@ -368,65 +368,6 @@ func TestReleasedTagMatchesNoRoute(t *testing.T) {
 	}
 	if seen != 2 || l.route(99) != nil {
 		t.Errorf("%d routes are seen", seen)
-	}
-}
-
-// TestR15TheHomeIsAskedUnlessItIsSlow checks that a group reads from its home, that groups have
-// different homes, and that a home loses the reads if it is down or more than twice as slow as the
-// best member.
-func TestR15TheHomeIsAskedUnlessItIsSlow(t *testing.T) {
-	s := newScripted(t)
-	links := s.membership.Load().links
-	for i := range links {
-		links[i].reads.out.Store(new(batchwriter.Writer)) // mark it as up; nothing is sent
-		links[i].reads.ewma.Store(1000 + int64(i))
-	}
-	home := false
-	choose := func() (m quorum.Member) {
-		o := &readOp{g: s.group, membership: s.membership.Load()}
-		for i := range quorum.Member(6) {
-			o.mu.candidates = o.mu.candidates.Add(i)
-		}
-		m, home, _ = o.chooseLocked()
-		return m
-	}
-	for i := range 12 { // fewer than rotateEvery
-		s.index = block.PGIndex(i)
-		if m := choose(); m != quorum.Member(i%6) || !home {
-			t.Errorf("group %d is read from member %d, its home: %v", i, m, home)
-		}
-	}
-	s.index = 3
-	for i := 1; i <= 6*rotateEvery; i++ { // a read sent by rotation is not flagged as Home
-		m, turn := choose(), (i+12)%rotateEvery == 0
-		if home == turn || home && m != 3 {
-			t.Errorf("read %d goes to member %d, a turn: %v; told that it is the home: %v", i, m, turn, home)
-		}
-	}
-	s.readCount.Store(12)
-	s.index = 11
-	seen := map[quorum.Member]int{}
-	links[2].reads.ewma.Store(int64(time.Hour))
-	for range 6 * rotateEvery {
-		seen[choose()]++
-	}
-	if len(seen) != 6 || seen[5] < 5*rotateEvery || seen[2] != 1 {
-		t.Errorf("members were asked this often: %v", seen)
-	}
-	links[2].reads.ewma.Store(1000)
-	s.readCount.Store(0)
-	s.index = 3
-	links[3].reads.ewma.Store(2500)
-	if m := choose(); m != 4 {
-		t.Errorf("with a slow home member %d is asked, not the next", m)
-	}
-	links[4].reads.out.Store(nil)
-	if m := choose(); m != 5 {
-		t.Errorf("with the next down member %d is asked", m)
-	}
-	links[5].reads.inFlight.Store(7)
-	if m := choose(); m != 0 {
-		t.Errorf("with seven reads before it member %d is asked", m)
 	}
 }
 

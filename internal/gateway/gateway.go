@@ -54,7 +54,8 @@ type Config struct {
 	Description string // shown in status, before the address
 	Takeover    bool   // take volumes over from running gateways
 	IOTimeout   time.Duration
-	VolumeKeys  []string // the values of --volume-keys
+	VolumeKeys  []string   // the values of --volume-keys
+	Zone        block.Zone // reads prefer the copies in this zone; may be empty
 
 	TLS         ClientTLS
 	ReloadCerts <-chan os.Signal // triggers an immediate reload of TLS's certificates; may be nil
@@ -96,7 +97,7 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 	id, keys := newGatewayID(client.Peers()), newKeyring(cfg.VolumeKeys, log)
 	description := strings.TrimSpace(cfg.Description + " " + g.Addr())
 
-	volumes := newVolumeConfig(client, info.Cluster, id, description, log)
+	volumes := newVolumeConfig(client, info.Cluster, id, cfg.Zone, description, log)
 	volumes.Keys, volumes.Takeover, volumes.Hold = keys.unlock, cfg.Takeover, cfg.IOTimeout
 	volumes.Notes = func() map[string]uint64 { return cfg.TLS.expiryCounter(client.Peers()) }
 	g.pool = volumes.Pool
@@ -239,9 +240,11 @@ func newGatewayID(p *certs.Peers) metadata.GatewayID {
 
 // newVolumeConfig returns the configuration with which the writer id opens volumes. It has a new
 // pool of connections to segment daemons, which the caller must close.
-func newVolumeConfig(client *metadata.Client, cluster block.ClusterID, id metadata.GatewayID, description string, log *slog.Logger) volume.Config {
+func newVolumeConfig(
+	client *metadata.Client, cluster block.ClusterID, id metadata.GatewayID, zone block.Zone, description string, log *slog.Logger,
+) volume.Config {
 	pool := volume.NewPool(volume.PoolConfig{
-		Cluster: cluster, Name: "gateway " + string(id), Clock: clock.Real(), Logger: log, Certs: client.Peers(),
+		Cluster: cluster, Name: "gateway " + string(id), Clock: clock.Real(), Logger: log, Certs: client.Peers(), Zone: zone,
 		Resolve: func(ctx context.Context, n block.NodeID) (string, error) {
 			node, err := client.Node(ctx, n)
 			return node.Address, err
