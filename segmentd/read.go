@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/logstore"
@@ -112,25 +110,23 @@ const (
 
 // diskReads limits and times the reads that wait for the disk.
 type diskReads struct {
-	slots *semaphore.Weighted
-	mean  atomic.Int64 // moving average of the latency, in nanoseconds
+	blocks atomic.Int64 // in flight
+	mean   atomic.Int64 // moving average of the latency, in nanoseconds
 }
 
-func newDiskReads() *diskReads {
-	return &diskReads{slots: semaphore.NewWeighted(int64(diskReadBytes))}
-}
-
-func (d *diskReads) enter(n block.Count) bool { return d.slots.TryAcquire(int64(n) * block.Size) }
-func (d *diskReads) leave(n block.Count)      { d.slots.Release(int64(n) * block.Size) }
-
-// busy reports whether any batch or background read is in progress.
-func (d *diskReads) busy() bool {
-	if !d.slots.TryAcquire(int64(diskReadBytes)) {
+// enter admits a read of n blocks, unless that would exceed diskReadBytes.
+func (d *diskReads) enter(n block.Count) bool {
+	if d.blocks.Add(int64(n))*block.Size <= int64(diskReadBytes) {
 		return true
 	}
-	d.slots.Release(int64(diskReadBytes))
+	d.leave(n)
 	return false
 }
+
+func (d *diskReads) leave(n block.Count) { d.blocks.Add(-int64(n)) }
+
+// busy reports whether any batch or background read is in progress.
+func (d *diskReads) busy() bool { return d.blocks.Load() > 0 }
 
 func (d *diskReads) slow() bool { return d.mean.Load() > int64(slowDisk) }
 

@@ -124,6 +124,27 @@ func TestR32ReadsAreServedAtTheMemoryLimit(t *testing.T) {
 	d.wantBlocks()
 }
 
+// TestR32ScrubberDoesNotUseUpTheLimit checks that a batch is admitted while the scrubber asks whether
+// the disk is busy. A batch that is refused blocks its connection, however slow the disk is.
+func TestR32ScrubberDoesNotUseUpTheLimit(t *testing.T) {
+	var disk diskReads
+	var done atomic.Bool
+	var scrubber sync.WaitGroup
+	defer scrubber.Wait()
+	scrubber.Go(func() {
+		for range 1 << 20 {
+			disk.busy()
+		}
+		done.Store(true)
+	})
+	for !done.Load() {
+		if !disk.enter(1) {
+			t.Fatal("a read was refused, although no other is in progress")
+		}
+		disk.leave(1)
+	}
+}
+
 // TestR32BrokenConnectionFinishesItsReads checks that a round that ends in an invalid frame leaves
 // no read unfinished, which would keep its log file from being freed.
 func TestR32BrokenConnectionFinishesItsReads(t *testing.T) {

@@ -90,7 +90,7 @@ type Server struct {
 // returns once the daemon is ready or has failed to start. Error kinds: Mismatch, Version, Corrupt,
 // Invalid, Unavailable, NoSpace.
 func Start(ctx context.Context, cfg Config) (*Server, error) {
-	s := &Server{cfg: cfg, log: cfg.Logger, clock: cfg.Clock, handshakeSlots: tlsconn.NewHandshakeSlots(), diskReads: newDiskReads()}
+	s := &Server{cfg: cfg, log: cfg.Logger, clock: cfg.Clock, handshakeSlots: tlsconn.NewHandshakeSlots(), diskReads: new(diskReads)}
 	s.disk.init(&s.cfg, &s.id, s.onDiskFailure)
 	s.segments.init(&s.disk)
 	s.clients.init()
