@@ -50,11 +50,15 @@ func tryGateways(gateways []greet.Address, open func(greet.Address) (*socket, gr
 
 // openNamed opens the volume under this machine's client name (A6). It detects two kinds of server
 // that do not support client names: an old gateway, which rejects the name although it has the
-// volume, and a third-party server, which accepts any name.
+// volume, and a third-party server, which accepts any name and may have a write cache (A15).
 func (k *Supervisor) openNamed(ctx context.Context, gateway greet.Address) (*socket, greet.Export, error) {
-	s, e, err := open(ctx, gateway, k.cfg.name(k.cfg.Volume, greet.NewAttachment))
+	name := k.cfg.name(k.cfg.Volume, greet.NewAttachment)
+	s, e, err := open(ctx, gateway, name)
 	old := false
 	switch {
+	case err == nil && e.Name == name: // a gateway never returns NewAttachment
+		s.shutdown()
+		return nil, e, block.Errorf(block.Mismatch, "the NBD server on %s is not a Sextant gateway: check --gateway", gateway)
 	case err == nil && !strings.Contains(e.Name, "/"):
 		s.shutdown()
 		old = true

@@ -110,18 +110,18 @@ func (d Device) tune() error {
 // finish all such requests before they apply the setting, even if its value does not change.
 func (d Device) drain() error { return d.setQueue("max_sectors_kb", "1024") }
 
-// The kernel's default for read_ahead_kb, and the value that replaces it.
-const (
-	defaultReadAheadKiB = "128"
-	readAheadKiB        = "2048"
-)
+// defaultReadAheadKiB lists the kernel's defaults for read_ahead_kb, before and since Linux 6.11.
+var defaultReadAheadKiB = []string{"128", "256"}
+
+// readAheadKiB is the value that replaces them.
+const readAheadKiB = "2048"
 
 // raiseReadAhead replaces the kernel's default read-ahead, and keeps any other value, which the
 // operator has chosen (A16). Some kernels return to the default on every drain and resize. It may
 // wait for the requests in flight. Errors are ignored, because they only cost speed.
 func (d Device) raiseReadAhead() {
 	text, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/queue/read_ahead_kb", sysBlock, d.Index))
-	if err == nil && strings.TrimSpace(string(text)) == defaultReadAheadKiB {
+	if err == nil && slices.Contains(defaultReadAheadKiB, strings.TrimSpace(string(text))) {
 		_ = d.setQueue("read_ahead_kb", readAheadKiB)
 	}
 }

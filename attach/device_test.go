@@ -11,6 +11,8 @@ import (
 	"github.com/sextantdisk/sextant/attach/nbdlink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/testutil"
+	"github.com/sextantdisk/sextant/nbd"
+	"github.com/sextantdisk/sextant/nbd/nbdtest"
 )
 
 // creatingDriver is a fake driver that creates nbd3, and records its flags.
@@ -69,14 +71,29 @@ func TestA15KernelSeesNoWriteCache(t *testing.T) {
 	}
 }
 
+// TestA15OtherServersAreRefused covers a server like nbdkit, which accepts any export name and
+// repeats it. It may have a write cache, so the kernel must not get its socket.
+func TestA15OtherServersAreRefused(t *testing.T) {
+	b := nbdtest.NewBackend(nbd.Export{Name: "vol1", Canonical: "vol1/me/new", Size: block.MiB})
+	other := greet.Address(nbdtest.Serve(t, nbd.Config{Backend: b}).Addr)
+	wantRefusal(t, Config{Gateways: []greet.Address{other}}, block.Mismatch,
+		"the NBD server on "+string(other)+" is not a Sextant gateway: check --gateway")
+}
+
 func TestA16ReadAheadIsRaised(t *testing.T) {
-	k, _ := attachFake(t, "queue/read_ahead_kb", "128", false)
-	awaitQueue(t, "read_ahead_kb", "2048")
-	if err := k.device.setQueue("read_ahead_kb", "128"); err != nil { // as some kernels do on a resize
-		t.Fatal(err)
+	for kernel, preset := range map[string]string{"6.1": "128", "6.12": "256"} {
+		t.Run("Linux "+kernel, func(t *testing.T) {
+			k, _ := attachFake(t, "queue/read_ahead_kb", preset, false)
+			if got := queueSetting("read_ahead_kb"); got != "2048" {
+				t.Fatalf("read_ahead_kb is %s, want 2048", got)
+			}
+			if err := k.device.setQueue("read_ahead_kb", preset); err != nil { // as some kernels do on a resize
+				t.Fatal(err)
+			}
+			k.grow(2 * block.MiB)
+			awaitQueue(t, "read_ahead_kb", "2048")
+		})
 	}
-	k.grow(2 * block.MiB)
-	awaitQueue(t, "read_ahead_kb", "2048")
 }
 
 func TestA16ChosenReadAheadIsKept(t *testing.T) {

@@ -36,7 +36,7 @@ func TestA8OnlyALiveDeviceGrows(t *testing.T) {
 	defer s.shutdown()
 	driver := &resizeDriver{busy: func() {}}
 	k := &Supervisor{cfg: Config{Driver: driver, Logger: slog.New(slog.DiscardHandler)}, device: Device{Size: block.MiB}, socket: s}
-	k.device.Index = sysfs(t, map[string]string{"queue/read_ahead_kb": defaultReadAheadKiB}).Index
+	k.device.Index = sysfs(t, map[string]string{"queue/read_ahead_kb": defaultReadAheadKiB[0]}).Index
 	k.machine, _ = newStateMachine(1, 0, false, 0)
 	k.setStatus("one", "")
 
