@@ -22,6 +22,27 @@ func TestK2FullPacksAreConfirmed(t *testing.T) {
 	})
 }
 
+// A client writes twice as much in a second as the gateway keeps in memory, and no segment can help.
+func TestK6RestorePointsKeepUpWithAFastClient(t *testing.T) {
+	withRecords(t, func(s *harness) {
+		const ring = 8
+		s.options.PackBytes = ring / 4 * block.Size
+		g := s.open()
+		g.each(1, 0)
+		for i := range 100 {
+			g.write(byte(i+2), i%groupBlocks)
+			g.mu.Lock()
+			if log := g.logs[0]; len(log) > ring {
+				g.noDonor, g.kept[0] = true, log[len(log)-ring-1].LSN
+			}
+			g.mu.Unlock()
+			advance(max(time.Second/time.Duration(i+1), time.Second/(2*ring)))
+		}
+		advance(5 * time.Second)
+		s.expectCurrent()
+	})
+}
+
 // While a group is behind, no restore point is complete, whatever else is stored.
 func TestK33IncompleteRestorePointsDoNotEndTheLag(t *testing.T) {
 	for _, othersWritten := range []bool{false, true} {

@@ -156,17 +156,20 @@ func (s *session) run() (final bool) {
 	defer background.Wait()
 	background.Go(s.compactLoop)
 	background.Go(s.checkLoop)
-	for s.ctx.Err() == nil {
+	for pause, left := pointInterval, block.ByteCount(0); s.ctx.Err() == nil; {
 		s.takePoint()
+		if pause = min(2*pause, pointInterval); s.unpacked() >= left+s.a.cfg.Uplink.PackBytes {
+			pause = busyInterval
+		}
 		asked := s.pointRequested()
 		if asked || s.due() { // renew the lease now, because packs wait for that confirmation
 			_ = s.tap.Confirm() // if it fails, the pack waits for the next renewal
 		}
 		s.buildPack(false)
-		if !asked && s.idle() {
+		if left = s.unpacked(); !asked && s.idle() {
 			s.tap.Sleep(s.ctx.Done(), s.wanted)
 		}
-		clock.SleepOrWake(s.ctx, s.a.cfg.Clock, pointInterval, s.wakeRun)
+		clock.SleepOrWake(s.ctx, s.a.cfg.Clock, pause, s.wakeRun)
 	}
 	s.buildPack(true)
 	s.puts.Wait()
@@ -286,6 +289,13 @@ func (s *session) setError(err error) {
 	s.mu.Lock()
 	s.mu.status.Err = err
 	s.mu.Unlock()
+}
+
+// unpacked returns how much data waits for a pack.
+func (s *session) unpacked() block.ByteCount {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.journal.Bytes()
 }
 
 func (s *session) due() bool {

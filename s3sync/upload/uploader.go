@@ -50,6 +50,9 @@ const (
 	DefaultEvery = 5 * time.Second
 	// pointInterval is how often a restore point is taken while writes are being committed.
 	pointInterval = time.Second
+	// busyInterval replaces it after a restore point that has filled a pack, and then doubles. A group
+	// keeps only 64 MiB of records in memory, which a fast client writes in less than pointInterval.
+	busyInterval = pointInterval / 8
 	// packBytes is the amount of data that triggers a pack before Plan.Every has elapsed.
 	packBytes = 16 * block.MiB
 	// waitingBytes bounds the data of a volume that waits to be stored, including packs in flight
