@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -38,7 +38,7 @@ type Config struct {
 	Clock  clock.Clock
 	Logger *slog.Logger
 	// Bulk is the gateway's budget for bulk reads. If it is nil, the origin has its own.
-	Bulk *bulk.Reader
+	Bulk *packread.Reader
 }
 
 // Origin presents a restore point of the backup through the interface that package volume needs.
@@ -50,7 +50,7 @@ type Origin struct {
 	tasks  sync.WaitGroup
 	views  *cache[struct{}, *view.View]
 	groups *cache[block.PGIndex, *view.Index]
-	scope  *bulk.Scope
+	scope  *packread.Scope
 }
 
 // New returns an Origin. It makes no request to the store yet.

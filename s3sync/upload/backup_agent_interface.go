@@ -7,19 +7,19 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/volume"
 )
 
 // Control returns the backup agent's interface to the archive. It is for use within this module.
-func (a *Archive) Control() uplink.Control { return control{a} }
+func (a *Archive) Control() uploadapi.Control { return control{a} }
 
-// control implements uplink.Control, which documents its methods.
+// control implements uploadapi.Control, which documents its methods.
 type control struct{ a *Archive }
 
-func (c control) Open(v uplink.Volume) volume.Backup { return c.a.open(v) }
+func (c control) Open(v uploadapi.Volume) volume.Backup { return c.a.open(v) }
 
 // begun waits until an open volume's session has found the end of the stored history, and returns the session.
 func (c control) begun(ctx context.Context, id block.VolumeID) (*session, error) {

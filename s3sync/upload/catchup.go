@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/chain"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/s3sync/journal"
@@ -73,7 +73,7 @@ func (s *session) catchUp(i block.PGIndex) error {
 	if from == 0 {
 		return block.Errorf(block.Unavailable, "group %v is not open", i)
 	}
-	if state == journal.Ahead || at >= chain.Stale {
+	if state == journal.Ahead || at >= packchain.Stale {
 		return s.readAll(i, from)
 	}
 	s.readRepairs(i)
@@ -134,7 +134,7 @@ func (s *session) invalidate(i block.PGIndex) (retry bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, at := s.mu.journal.State(i)
-	s.mu.journal.Skip(i, max(at, chain.Stale))
+	s.mu.journal.Skip(i, max(at, packchain.Stale))
 	return !s.mu.retryAt[i].IsZero()
 }
 
@@ -251,7 +251,7 @@ func (s *session) readBlocks(i block.PGIndex, first block.Index, n block.Count, 
 
 // contents splits blocks that were read from a group into ranges of data and ranges of zeroes. For
 // an encrypted volume, it encrypts the data again (E1).
-func contents(tap uplink.Volume, i block.PGIndex, first block.Index, data []byte) ([]journal.Change, error) {
+func contents(tap uploadapi.Volume, i block.PGIndex, first block.Index, data []byte) ([]journal.Change, error) {
 	var all []journal.Change
 	for n := 0; n < len(data); n += block.Size {
 		b := data[n:][:block.Size]

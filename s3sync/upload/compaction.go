@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/compact"
+	"github.com/sextantdisk/sextant/internal/backup/compactjob"
 	"github.com/sextantdisk/sextant/internal/backup/compactor"
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
@@ -98,7 +98,7 @@ func (s *session) compactLoop() {
 		if st = s.status(); examine {
 			c.Examine()
 		}
-		err := compact.Run(s.ctx, c)
+		err := compactjob.Run(s.ctx, c)
 		<-s.a.compacting
 		r := c.Result()
 		if err == nil && authority != nil && r.Examined && (r.Oldest.LSN != reported.Oldest.LSN || r.OriginFree != reported.OriginFree) {
@@ -115,11 +115,11 @@ func (s *session) compactLoop() {
 
 // newCompactor returns a compactor for the session's epoch, and the Authority through which it
 // consults the metadata service. The Authority is nil if the cluster keeps no backup records.
-func (s *session) newCompactor() (*compactor.Compactor, *compact.Authority) {
+func (s *session) newCompactor() (*compactor.Compactor, *compactjob.Authority) {
 	o, of, at := &s.a.cfg.Uplink, legacyCalls{s.tap}, s.location()
 	policy := func() retention.Policy { return s.a.plan.Load().Keep }
 	cfg := compactor.Config{
-		Volume: at, Epoch: s.self.Epoch, Writer: pack.Writer(o.Rand()), Every: StaysFor, Bulk: o.Bulk, Damaged: compact.LogDamage(s.log),
+		Volume: at, Epoch: s.self.Epoch, Writer: pack.Writer(o.Rand()), Every: StaysFor, Bulk: o.Bulk, Damaged: compactjob.LogDamage(s.log),
 		Next: func(runs []pack.Merged, log []block.ByteCount) retention.Plan {
 			return retention.Next(runs, log, s.a.plan.Load().Waits)
 		},
@@ -129,7 +129,7 @@ func (s *session) newCompactor() (*compactor.Compactor, *compact.Authority) {
 	if generation == 0 {
 		return compactor.New(cfg), nil
 	}
-	authority := &compact.Authority{
+	authority := &compactjob.Authority{
 		Records: o.Records, Gate: o.Cluster.Recheck, SpareKeep: policy, Report: o.Damaged, Store: s.store,
 		Generation: generation, Volume: at.ID, Epoch: s.self.Epoch,
 	}
@@ -138,7 +138,7 @@ func (s *session) newCompactor() (*compactor.Compactor, *compact.Authority) {
 }
 
 // legacyCalls provides a compactor's callbacks in a cluster that keeps no backup records.
-type legacyCalls struct{ tap uplink.Volume }
+type legacyCalls struct{ tap uploadapi.Volume }
 
 // named returns the pinned restore points.
 func (t legacyCalls) named(ctx context.Context, before time.Time) ([]pack.MomentNumber, error) {

@@ -4,10 +4,10 @@ import (
 	"maps"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
 	"github.com/sextantdisk/sextant/internal/backup/record"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -133,7 +133,7 @@ func (c *checker) check(urgent bool) (pause time.Duration) {
 		pause, within = recheckUrgent, c.lostAfterAsked()
 	}
 	rec := c.known()
-	found, err := c.location().Locate(c.ctx, uplink.Rule(&rec))
+	found, err := c.location().Locate(c.ctx, uploadapi.Rule(&rec))
 	if err != nil {
 		return pause
 	}
@@ -170,11 +170,11 @@ func (c *checker) known() record.Record {
 }
 
 // resized returns the first of the session's uncompacted packs that is listed with a wrong size.
-func (s *session) resized(found *chain.Survey) objstore.Key {
+func (s *session) resized(found *packchain.Survey) objstore.Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if m := found.Manifest; m != nil {
-		maps.DeleteFunc(s.mu.sizes, func(n pack.Name, _ block.ByteCount) bool { return chain.Covers(m.Log, n) })
+		maps.DeleteFunc(s.mu.sizes, func(n pack.Name, _ block.ByteCount) bool { return packchain.Covers(m.Log, n) })
 	}
 	for _, p := range found.Log {
 		if size, ok := s.mu.sizes[p.Name]; ok && size != p.Size {

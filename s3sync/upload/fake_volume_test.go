@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -74,7 +74,7 @@ func (d *disk) endLocked(g block.PGIndex) block.LSN {
 	return 0
 }
 
-// opening is a volume that a gateway has open. It implements uplink.Volume.
+// opening is a volume that a gateway has open. It implements uploadapi.Volume.
 type opening struct {
 	*disk
 	info   metadata.Volume
@@ -90,7 +90,7 @@ type opening struct {
 	noDonor        bool // Fetch reaches no segment
 }
 
-var _ uplink.Volume = (*opening)(nil)
+var _ uploadapi.Volume = (*opening)(nil)
 
 func (d *disk) open(info metadata.Volume, c clock.Clock) *opening {
 	o := &opening{disk: d, info: info, clock: c, wake: make(chan struct{}, 1), opened: map[block.PGIndex]block.LSN{}, kept: map[block.PGIndex]block.LSN{}}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -61,7 +61,7 @@ type harness struct {
 	store   atomic.Pointer[faultyStore]
 	epoch   block.VolumeEpoch
 	token   block.MomentToken
-	options uplink.Options
+	options uploadapi.Options
 	large   bool // the volume claims to have a tebibyte of data
 }
 

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
 	"github.com/sextantdisk/sextant/internal/backup/record"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeutil"
@@ -134,7 +134,7 @@ func (r *resumer) attempt() error {
 // writer ID with the metadata service (K31).
 func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	o := &r.a.cfg.Uplink
-	rule := uplink.Rule(&rec)
+	rule := uploadapi.Rule(&rec)
 	reported := rule.Unreadable
 	found, err := r.survey(rule)
 	if err != nil {
@@ -173,10 +173,10 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	// The history is not intact if it ends with a superseded session's pack. That happens if the
 	// manifest of that session's reset (full re-upload) reached the store after a takeover.
 	wrote := r.backup.lastBuilt()
-	intact := found.Lost == "" && found.Foreign == pack.Name{} && (found.End.Name == pack.Name{} || rule.Judge(found.End.Name) == chain.Eligible)
+	intact := found.Lost == "" && found.Foreign == pack.Name{} && (found.End.Name == pack.Name{} || rule.Judge(found.End.Name) == packchain.Eligible)
 	reset := !intact || rec.Repair().Reset && !found.End.Resetting()
 	b := record.Begin{
-		Opening: r.tap.Volume().Epoch, Writer: record.Writer(max(1, o.Rand())), Follows: uplink.Head(&found.End),
+		Opening: r.tap.Volume().Epoch, Writer: record.Writer(max(1, o.Rand())), Follows: uploadapi.Head(&found.End),
 		Above: max(found.Epoch, wrote.name.Epoch), Reset: reset,
 	}
 	if found.ForeignBase { // another cluster wrote this history, so do not continue from its end
@@ -196,11 +196,11 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 // per epoch (K9).
 func (r *resumer) beginUnrecorded() (startPlan, error) {
 	self, wrote := record.Session{Epoch: r.tap.Volume().Epoch, Writer: r.backup.writer}, r.backup.lastBuilt()
-	found, err := r.survey(&chain.Rule{Judge: func(n pack.Name) chain.Verdict {
+	found, err := r.survey(&packchain.Rule{Judge: func(n pack.Name) packchain.Verdict {
 		if n.Epoch >= self.Epoch && client.PackOf(n).Session() != self {
-			return chain.Foreign
+			return packchain.Foreign
 		}
-		return chain.Eligible
+		return packchain.Eligible
 	}})
 	switch {
 	case err != nil:
@@ -213,7 +213,7 @@ func (r *resumer) beginUnrecorded() (startPlan, error) {
 	return planStart(found, self, wrote, 0, found.Lost != ""), nil
 }
 
-func (r *resumer) survey(rule *chain.Rule) (*chain.Survey, error) {
+func (r *resumer) survey(rule *packchain.Rule) (*packchain.Survey, error) {
 	if r.lost != "" {
 		rule.Unreadable = append(rule.Unreadable, r.lost)
 	}
@@ -257,9 +257,9 @@ func (s *session) reportForeign(rec record.Record, foreign pack.Name) error {
 
 // startPlan is how a session continues a history.
 type startPlan struct {
-	found   *chain.Survey
+	found   *packchain.Survey
 	self    record.Session
-	gap     chain.Gap // To is zero if there is none
+	gap     packchain.Gap // To is zero if there is none
 	journal journal.Config
 	record  record.Record   // as Begin returned it; zero if the cluster keeps no backup records
 	owed    []record.Damage // the damage reports from before Begin
@@ -267,7 +267,7 @@ type startPlan struct {
 
 // planStart decides how a session continues the history that was found in the store. highest is the
 // highest restore point number in the metadata service.
-func planStart(found *chain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset bool) startPlan {
+func planStart(found *packchain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset bool) startPlan {
 	end := &found.End
 	p := startPlan{found: found, self: self, journal: journal.Config{
 		Epoch: self.Epoch, Writer: pack.Writer(self.Writer), Follows: end.Name, Lacks: end.Incomplete, Positions: end.Positions,
@@ -290,16 +290,16 @@ func planStart(found *chain.Survey, self record.Session, wrote lastPack, highest
 	// If this is not a reset, the store lacks only the newest restore points, as when it was copied
 	// while in use. The session records the gap, and catches up each group from its last stored
 	// LSN.
-	p.journal.Moment = max(p.journal.Moment, end.Highest) + chain.Skip
+	p.journal.Moment = max(p.journal.Moment, end.Highest) + packchain.Skip
 	p.journal.Lacks = true // a restore point is due even if no client writes
-	p.gap = chain.Gap{To: p.journal.Follows, Reset: reset, Next: p.journal.Moment + 1}
+	p.gap = packchain.Gap{To: p.journal.Follows, Reset: reset, Next: p.journal.Moment + 1}
 	return p
 }
 
 // install applies a startPlan to the session, and creates the journal.
 func (s *session) install(p *startPlan) error {
 	info, end, w := s.tap.Volume(), &p.found.End, s.backup.lastBuilt()
-	head := uplink.Head(end)
+	head := uploadapi.Head(end)
 	if p.journal.Follows != end.Name {
 		head = record.Head{Pack: client.PackOf(p.journal.Follows)}
 	}
@@ -322,7 +322,7 @@ func (s *session) install(p *startPlan) error {
 	}
 	s.mu.head, s.mu.highest = head, end.Last
 	s.mu.point, s.mu.incomplete = p.journal.Moment, p.journal.Lacks
-	s.mu.reset = p.gap.Reset || slices.ContainsFunc(p.journal.Positions, func(x pack.Position) bool { return x.LSN == chain.Reset })
+	s.mu.reset = p.gap.Reset || slices.ContainsFunc(p.journal.Positions, func(x pack.Position) bool { return x.LSN == packchain.Reset })
 	if s.mu.reset {
 		s.mu.pointBeforeReset = timeutil.MinNonZero(timeutil.MinNonZero(end.Complete.Time, p.record.Head.Point.Time), s.mu.since)
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/timeutil"
@@ -35,7 +35,7 @@ type session struct {
 	a           *Archive
 	backup      *volumeBackup
 	store       objstore.Store
-	tap         uplink.Volume
+	tap         uploadapi.Volume
 	log         *slog.Logger
 	build       *pack.Builder
 	compression compressionPolicy

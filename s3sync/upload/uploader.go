@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/retention"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -42,7 +42,7 @@ type Config struct {
 	Clock  clock.Clock
 	Logger *slog.Logger
 	// Uplink connects the archive to the backup agent. Only this module can set it.
-	Uplink uplink.Options
+	Uplink uploadapi.Options
 }
 
 // Defaults and bounds.
@@ -136,7 +136,7 @@ func (a *Archive) reloadPlan() {
 // Opened starts the backup of a volume.
 func (a *Archive) Opened(t *volume.Tap) volume.Backup { return a.open(t) }
 
-func (a *Archive) open(t uplink.Volume) *volumeBackup {
+func (a *Archive) open(t uploadapi.Volume) *volumeBackup {
 	b := newVolumeBackup(a, t)
 	a.mu.Lock()
 	a.mu.opened++

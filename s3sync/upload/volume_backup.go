@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/record"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -19,7 +19,7 @@ import (
 type volumeBackup struct {
 	a      *Archive
 	number uint64 // orders the volumes of an archive
-	tap    uplink.Volume
+	tap    uploadapi.Volume
 	opened time.Time
 	// writer is the writer ID in the pack names of all sessions, if the cluster keeps no backup
 	// records.
@@ -53,7 +53,7 @@ type lastPack struct {
 	points int // complete restore points in the packs of its epoch and writer
 }
 
-func newVolumeBackup(a *Archive, t uplink.Volume) *volumeBackup {
+func newVolumeBackup(a *Archive, t uploadapi.Volume) *volumeBackup {
 	b := &volumeBackup{a: a, tap: t, opened: a.cfg.Clock.Now(), writer: record.Writer(a.cfg.Uplink.Rand())}
 	b.mu.unsaved = t.Volume().Unsaved
 	return b

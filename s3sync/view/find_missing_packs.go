@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/chain"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -18,14 +18,14 @@ import (
 // Locate finds the objects of the history that a rule accepts, and reports the first one that is
 // missing. It opens only the first pack of each session. It is for use within this module.
 // Error kinds: those of the store; Unavailable also if the listing lacks a pack that exists.
-func (v Volume) Locate(ctx context.Context, r *chain.Rule) (*chain.Survey, error) {
+func (v Volume) Locate(ctx context.Context, r *packchain.Rule) (*packchain.Survey, error) {
 	s := surveyor{volume: v, packs: NewPacks(), rule: r}
 	return &s.Survey, s.locate(ctx)
 }
 
 // Survey is like Locate, but also reads the newest packs to fill in Survey.End. It can fail with
 // Unavailable if a writer stores packs meanwhile. It is for use within this module.
-func (v Volume) Survey(ctx context.Context, r *chain.Rule) (*chain.Survey, error) {
+func (v Volume) Survey(ctx context.Context, r *packchain.Rule) (*packchain.Survey, error) {
 	s := surveyor{volume: v, packs: NewPacks(), rule: r}
 	if err := s.locate(ctx); err != nil {
 		return nil, err
@@ -46,12 +46,12 @@ func (v Volume) Survey(ctx context.Context, r *chain.Rule) (*chain.Survey, error
 
 // surveyor builds one survey.
 type surveyor struct {
-	chain.Survey
+	packchain.Survey
 	volume Volume
 	packs  *Packs
-	rule   *chain.Rule
-	base   pack.Name    // the last compacted pack
-	listed []chain.Pack // newest first, at least down to base
+	rule   *packchain.Rule
+	base   pack.Name        // the last compacted pack
+	listed []packchain.Pack // newest first, at least down to base
 }
 
 // last returns the last pack of the history as it is known so far.
@@ -90,7 +90,7 @@ func (s *surveyor) list(ctx context.Context) (fallback bool, err error) {
 		return false, err
 	}
 	for _, l := range log.found {
-		s.listed, s.Epoch = append(s.listed, chain.Pack(l)), max(s.Epoch, l.Name.Epoch)
+		s.listed, s.Epoch = append(s.listed, packchain.Pack(l)), max(s.Epoch, l.Name.Epoch)
 	}
 	return skipped.Err != nil, nil
 }
@@ -102,7 +102,7 @@ func (s *surveyor) locate(ctx context.Context) error {
 	}
 	selected := s.rule.Select(s.base, s.listed)
 	s.Foreign, s.ForeignBase = selected.Foreign, selected.ForeignBase
-	eligible := sliceutil.Map(selected.Eligible, func(p chain.Pack) Listed { return Listed(p) })
+	eligible := sliceutil.Map(selected.Eligible, func(p packchain.Pack) Listed { return Listed(p) })
 	found, err := s.packs.findChain(ctx, s.volume, eligible, s.base)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (s *surveyor) locate(ctx context.Context) error {
 			found.lost = l.Name
 			break
 		}
-		s.Log = append(s.Log, chain.Pack(l))
+		s.Log = append(s.Log, packchain.Pack(l))
 	}
 	if found.lost == (pack.Name{}) && fallback && len(eligible) > 0 {
 		found.lost = firstMissing(&State{Manifest: s.Manifest, Log: found.log}, eligible[0].Name)
@@ -140,7 +140,7 @@ func (s *surveyor) missingEnd(ctx context.Context) (pack.Name, error) {
 		if s.rule.Adopting && !s.isListed(head) {
 			return pack.Name{}, s.probe(ctx, head)
 		}
-		if chain.SameSession(head, last) {
+		if packchain.SameSession(head, last) {
 			head.Number = last.Number + 1
 		} else {
 			head.Number = 1
@@ -156,7 +156,7 @@ func (s *surveyor) missingEnd(ctx context.Context) (pack.Name, error) {
 }
 
 func (s *surveyor) isListed(n pack.Name) bool {
-	return slices.ContainsFunc(s.listed, func(p chain.Pack) bool { return p.Name == n })
+	return slices.ContainsFunc(s.listed, func(p packchain.Pack) bool { return p.Name == n })
 }
 
 // probe fails if a pack exists although the listing lacks it. Listings can lag behind writes, but a
@@ -218,7 +218,7 @@ func (s *surveyor) cutLog(i int) {
 // last backed-up LSN. If a pack is unreadable or does not link to its predecessor, readEnd
 // truncates the history and returns false, and must be called again.
 func (s *surveyor) readEnd(ctx context.Context) (done bool, err error) {
-	s.End = chain.End{Name: s.last()}
+	s.End = packchain.End{Name: s.last()}
 	positions := map[block.PGIndex]pack.Position{}
 	note := func(all []pack.Position) {
 		for _, x := range all {
@@ -233,14 +233,14 @@ func (s *surveyor) readEnd(ctx context.Context) (done bool, err error) {
 	for ; i >= 0 && (next == nil || !next.AllPositions); i-- {
 		p, err := s.packs.open(ctx, s.volume, pack.Log, Listed(s.Log[i]))
 		switch {
-		case Unreadable(err), err == nil && p.Name == s.rule.Head && !chain.Linked(p.Digest, s.rule.Digest):
+		case Unreadable(err), err == nil && p.Name == s.rule.Head && !packchain.Linked(p.Digest, s.rule.Digest):
 			s.cutLog(i)
 			return false, nil
 		case err != nil:
 			return false, err
 		case next == nil:
 			s.End.Digest = p.Digest
-		case !chain.Linked(p.Digest, next.FollowsDigest):
+		case !packchain.Linked(p.Digest, next.FollowsDigest):
 			s.cutLog(i + 1)
 			return false, nil
 		}
@@ -252,7 +252,7 @@ func (s *surveyor) readEnd(ctx context.Context) (done bool, err error) {
 		if s.Runs == len(m.Runs) {
 			note(m.Positions)
 		}
-		if i < 0 && next != nil && !chain.Linked(m.LogDigest, next.FollowsDigest) {
+		if i < 0 && next != nil && !packchain.Linked(m.LogDigest, next.FollowsDigest) {
 			s.cutLog(0)
 			return false, nil
 		}
@@ -330,7 +330,7 @@ func (s *surveyor) readHighest(ctx context.Context) error {
 	}
 	var read pack.Name
 	for _, l := range s.listed { // the newest readable pack of each session
-		if chain.SameSession(l.Name, read) || !newer(l.Name, s.base) {
+		if packchain.SameSession(l.Name, read) || !newer(l.Name, s.base) {
 			continue
 		}
 		p, err := s.packs.open(ctx, s.volume, pack.Log, Listed(l))

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
-	"github.com/sextantdisk/sextant/internal/backup/chain"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -61,7 +61,7 @@ type file struct {
 
 // object returns a handle for reading the pack. The handle is not cached, because a history of 10
 // TiB has 160,000 files and most are never read.
-func (f *file) object() bulk.Object {
+func (f *file) object() packread.Object {
 	h, v := f.history, f.history.volume
 	return h.packs.scope.Object(v.Store, f.Name.Key(v.Cluster, v.ID, f.folder), f.Size)
 }
@@ -187,7 +187,7 @@ func (h *History) checkLink(i int) error {
 	} else if h.manifest != nil {
 		previous = h.manifest.LogDigest
 	}
-	if !chain.Linked(previous, l.follows) {
+	if !packchain.Linked(previous, l.follows) {
 		return block.Errorf(block.Corrupt, "backup object %v does not continue the object that is stored before it", l.files[0].Name)
 	}
 	return nil

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -16,7 +16,7 @@ import (
 // a history again costs requests only for what is new.
 type Packs struct {
 	reader *pack.Reader
-	scope  *bulk.Scope
+	scope  *packread.Scope
 
 	mu     sync.Mutex
 	opened map[openKey]*memo[*pack.Pack]
@@ -67,7 +67,7 @@ func NewPacks() *Packs { return newPacks(pack.NewReader()) }
 
 // NewPacksIn returns an empty cache whose histories read data in a given scope. It is for use within
 // this module.
-func NewPacksIn(scope *bulk.Scope) *Packs {
+func NewPacksIn(scope *packread.Scope) *Packs {
 	p := NewPacks()
 	p.scope = scope
 	return p
@@ -75,7 +75,7 @@ func NewPacksIn(scope *bulk.Scope) *Packs {
 
 func newPacks(r *pack.Reader) *Packs {
 	return &Packs{
-		reader: r, scope: bulk.NewReader().Scope(),
+		reader: r, scope: packread.NewReader().Scope(),
 		opened: map[openKey]*memo[*pack.Pack]{}, points: map[objstore.Key]*memo[pack.Points]{},
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -78,7 +78,7 @@ func (h *History) Verify(ctx context.Context, read func(block.ByteCount), found 
 		}
 	}
 	tasks, failed := errgroup.WithContext(ctx)
-	tasks.SetLimit(bulk.Requests)
+	tasks.SetLimit(packread.Requests)
 	h.each(parents, func(f *file, needed *layer) {
 		tasks.Go(func() error {
 			if err := failed.Err(); err != nil {
@@ -150,7 +150,7 @@ func (f *file) checkPart(ctx context.Context, p *pack.Pack, part *pack.Part, dam
 	if err != nil || t == nil {
 		return err
 	}
-	return bulk.Read(ctx, []bulk.Job{{
+	return packread.Read(ctx, []packread.Job{{
 		Object: f.object(), Pack: p, Table: t, Wants: t.All(),
 		Visit: func(pack.Want, []byte) error { return nil },
 		Damaged: func(w pack.Want, why error) error {

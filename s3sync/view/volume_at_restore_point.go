@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -106,9 +106,9 @@ func (v *View) Groups() ([]block.PGIndex, error) {
 // order and from one goroutine at a time. All other blocks are zeroes. visit must not modify or
 // retain the data. Error kinds: those of the store and of visit; Corrupt, naming the pack.
 func (v *View) Group(g block.PGIndex, visit func(first block.Index, data []byte) error) error {
-	var jobs []bulk.Job
+	var jobs []packread.Job
 	err := v.find(g, (*file).tableInBulk, func(t *table, wants []pack.Want) {
-		j := bulk.Job{Object: t.file.object(), Pack: t.pack, Table: t.Table, Wants: wants}
+		j := packread.Job{Object: t.file.object(), Pack: t.pack, Table: t.Table, Wants: wants}
 		if v.gap != nil {
 			j.Damaged = func(w pack.Want, why error) error {
 				v.gap(Gap{g, t.first(w), w.Count, objectError{why, t.file.object().Key(), false}})
@@ -131,7 +131,7 @@ func (v *View) Group(g block.PGIndex, visit func(first block.Index, data []byte)
 	if err != nil {
 		return err
 	}
-	if err := bulk.Read(v.history.ctx, jobs); err != nil {
+	if err := packread.Read(v.history.ctx, jobs); err != nil {
 		return block.Wrap(block.KindOf(err), err, "group %v", g)
 	}
 	return nil

@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
-	"github.com/sextantdisk/sextant/internal/backup/check"
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/historycheck"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/record"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
@@ -73,7 +73,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Uplink configures the uploader. The agent also uses its Rand, and sets its Records, Cluster,
 	// Bulk and Damaged.
-	Uplink uplink.Options
+	Uplink uploadapi.Options
 	// PollEvery is the interval between polls. The default is 2 seconds.
 	PollEvery time.Duration
 	// CompactAfter replaces upload.Plan.Waits, unless it is 0.
@@ -87,11 +87,11 @@ type Agent struct {
 	log     *slog.Logger
 	plan    func() (upload.Plan, error)
 	records *client.Client
-	gate    *owner.Gate
-	checker *check.Checker
-	bulk    *bulk.Reader
+	gate    *storeowner.Gate
+	checker *historycheck.Checker
+	bulk    *packread.Reader
 	archive *upload.Archive
-	uploads uplink.Control
+	uploads uploadapi.Control
 
 	state   clusterState
 	tasks   taskRunner
@@ -111,21 +111,21 @@ func New(cfg Config) *Agent {
 	if cfg.Uplink.Rand == nil {
 		cfg.Uplink.Rand = rand.Uint64
 	}
-	a := &Agent{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, records: client.New(cfg.Metadata), bulk: bulk.NewReader(), wakePoll: newSignal()}
+	a := &Agent{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, records: client.New(cfg.Metadata), bulk: packread.NewReader(), wakePoll: newSignal()}
 	plan := NewPlan(cfg.Metadata, cfg.Clock, cfg.OpenStore, cfg.Gateway)
 	a.plan = func() (upload.Plan, error) {
 		p, err := plan()
 		p.Waits = cmp.Or(cfg.CompactAfter, p.Waits)
 		return p, err
 	}
-	a.gate, a.checker = owner.NewGate(a.records, a.clock), check.New(a.records, a.clock)
+	a.gate, a.checker = storeowner.NewGate(a.records, a.clock), historycheck.New(a.records, a.clock)
 	a.state.init(a.clock)
 	a.tasks.init()
 	a.origins.init()
 	a.health.init()
 	cfg.Uplink.Records, cfg.Uplink.Cluster, cfg.Uplink.Bulk = a.records, uplinkCluster{a}, a.bulk
 	cfg.Uplink.Damaged = func(ctx context.Context, s objstore.Store, faults []view.Fault) error {
-		return check.Report(ctx, a.records, s, faults)
+		return historycheck.Report(ctx, a.records, s, faults)
 	}
 	a.archive = upload.New(upload.Config{Plan: a.plan, Clock: a.clock, Logger: a.log, Uplink: cfg.Uplink})
 	a.uploads = a.archive.Control()
@@ -193,7 +193,7 @@ func (a *Agent) close(ctx context.Context) {
 func (a *Agent) Opened(t *volume.Tap) volume.Backup { return a.Open(t) }
 
 // Open starts the backup of a volume that this gateway has opened.
-func (a *Agent) Open(v uplink.Volume) volume.Backup { return a.uploads.Open(a.origins.attach(v)) }
+func (a *Agent) Open(v uploadapi.Volume) volume.Backup { return a.uploads.Open(a.origins.attach(v)) }
 
 // Uploads returns the state of each open volume's upload.
 func (a *Agent) Uploads() []upload.Status { return a.archive.Status() }
@@ -248,7 +248,7 @@ func (s signal) raise() {
 	}
 }
 
-// uplinkCluster implements uplink.Cluster, the uploader's interface to the agent.
+// uplinkCluster implements uploadapi.Cluster, the uploader's interface to the agent.
 type uplinkCluster struct{ a *Agent }
 
 func (l uplinkCluster) Generation() record.Generation {

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/owner"
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
@@ -53,7 +53,7 @@ func (f *originSet) list() []*originStore {
 }
 
 // attach wraps v so that it reports its origin's current store address to the uploader.
-func (f *originSet) attach(v uplink.Volume) uplink.Volume {
+func (f *originSet) attach(v uploadapi.Volume) uploadapi.Volume {
 	x := f.of(v.Volume().ID)
 	if x == nil {
 		return v
@@ -68,7 +68,7 @@ type volumeWithOrigin struct {
 }
 
 // uplinkVolume can be embedded, although the interface has a method named Volume.
-type uplinkVolume = uplink.Volume
+type uplinkVolume = uploadapi.Volume
 
 func (v volumeWithOrigin) Cut() volume.Cut {
 	cut := v.uplinkVolume.Cut()
@@ -85,9 +85,9 @@ type originStore struct {
 	id     block.VolumeID
 	name   string
 	origin metadata.Origin
-	store  atomic.Pointer[objstore.Store] // nil until it is opened
-	opened atomic.Pointer[uplink.Volume]  // nil until the volume's backup has started
-	faulty atomic.Bool                    // a fault has been reported
+	store  atomic.Pointer[objstore.Store]   // nil until it is opened
+	opened atomic.Pointer[uploadapi.Volume] // nil until the volume's backup has started
+	faulty atomic.Bool                      // a fault has been reported
 }
 
 // trackedOrigin is a volume.Origin that reports the faults that reads find, and leaves the originSet
@@ -125,7 +125,7 @@ func (o trackedOrigin) reportFault(err error) error {
 // not identify the damaged object, so for corrupt data it reads the whole backup.
 func (a *Agent) reportOrigin(ctx context.Context, f *originStore, fault error) error {
 	c, _ := a.state.get()
-	if !c.Active || f.origin.Cluster != c.ID || !owner.Uses(c, f) {
+	if !c.Active || f.origin.Cluster != c.ID || !storeowner.Uses(c, f) {
 		return nil
 	}
 	if !errors.Is(fault, block.Corrupt) || f.store.Load() == nil {

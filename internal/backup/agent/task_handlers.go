@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
-	"github.com/sextantdisk/sextant/internal/backup/compact"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/compactjob"
 	"github.com/sextantdisk/sextant/internal/backup/purge"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata/setting"
@@ -58,7 +58,7 @@ func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, vo
 		a.health.block() // the monitor reports it, once for all tasks
 		return nil       //nolint:nilerr // err only repeats p.Unable
 	}
-	if errors.Is(err, ErrNotBackedUp) || err == nil && !owner.Uses(c, p.Store) {
+	if errors.Is(err, ErrNotBackedUp) || err == nil && !storeowner.Uses(c, p.Store) {
 		return block.Errorf(block.Stale, "the backup store has changed")
 	}
 	if err != nil {
@@ -83,9 +83,9 @@ func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, vo
 	case record.TaskUpload:
 		err = a.uploadTask(ctx, s, t, volumes)
 	case record.TaskCompact:
-		env := compact.Env{Records: a.records, Confirm: a.gate.Recheck, Store: s, Bulk: a.bulk, Waits: p.Waits, Logger: a.log}
+		env := compactjob.Env{Records: a.records, Confirm: a.gate.Recheck, Store: s, Bulk: a.bulk, Waits: p.Waits, Logger: a.log}
 		env.SpareKeep = func() retention.Policy { return p.Keep }
-		err = compact.Detached(ctx, env, t.Volume, record.Writer(max(1, a.cfg.Uplink.Rand())))
+		err = compactjob.Detached(ctx, env, t.Volume, record.Writer(max(1, a.cfg.Uplink.Rand())))
 	case record.TaskDelete:
 		publish := func(ctx context.Context) error { return catalog.Publish(ctx, a.records, s, c.Generation) }
 		if _, err = purge.Backup(ctx, purge.Env{Records: a.records, Gate: a.gate, Store: s, Publish: publish}, t.Volume, record.Automatic); err == nil {
@@ -122,7 +122,7 @@ func (a *Agent) publishLast(ctx context.Context) {
 	if err != nil || c.Ownership != record.Owned || c.Revision <= c.Published {
 		return
 	}
-	if p, err := a.usablePlan(); err == nil && owner.Uses(c, p.Store) {
+	if p, err := a.usablePlan(); err == nil && storeowner.Uses(c, p.Store) {
 		_ = a.publish(ctx, p.Store, c) // on failure the publication stays pending
 	}
 }
@@ -241,7 +241,7 @@ func (a *Agent) Claim(ctx context.Context) (before, after record.Cluster, err er
 	case !before.Active:
 		return before, after, block.Errorf(block.Version,
 			"taking over a backup store needs cluster version %d. When all daemons are upgraded, run: sextant cluster upgrade", record.Level)
-	case !owner.Uses(before, p.Store):
+	case !storeowner.Uses(before, p.Store):
 		return before, after, block.Errorf(block.Stale, "the backup address has just changed; run the command again")
 	}
 	after, err = a.claim(ctx, a.withRetry(p.Store), before)
@@ -256,7 +256,7 @@ func (a *Agent) claim(ctx context.Context, s objstore.Store, c record.Cluster) (
 	if claim.Keep, err = storedRetention(ctx, s, c.ID); err != nil {
 		return c, err
 	}
-	if claim.Seen, err = owner.Tokens(ctx, s, c.ID); err != nil {
+	if claim.Seen, err = storeowner.Tokens(ctx, s, c.ID); err != nil {
 		return c, err
 	}
 	if _, err = a.records.Claim(ctx, c, claim); errors.Is(err, block.Stale) {
@@ -272,7 +272,7 @@ func (a *Agent) claim(ctx context.Context, s objstore.Store, c record.Cluster) (
 	if c, err = a.gate.Round(ctx, s); err != nil {
 		return c, err
 	}
-	return c, owner.OwnershipError(c)
+	return c, storeowner.OwnershipError(c)
 }
 
 // storedRetention returns the retention in the store's newest catalog, or zero if there is none.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
@@ -29,7 +29,7 @@ type Config struct {
 	// Every is the longest time between two examinations for expired data.
 	Every time.Duration
 	// Bulk is the gateway's budget for bulk reads. If it is nil, the Compactor has its own.
-	Bulk *bulk.Reader
+	Bulk *packread.Reader
 	// Damaged, if set, is called for each damaged object that a compaction meets.
 	Damaged func(view.Fault)
 
@@ -56,7 +56,7 @@ type Compactor struct {
 	cfg       Config
 	authority expiry.Authority
 	reader    *pack.Reader
-	scope     *bulk.Scope
+	scope     *packread.Scope
 	build     *pack.Builder // nil while idle
 	// The last pack and manifest numbers used. A PUT that failed may still take effect, so no name
 	// is used twice.
@@ -237,7 +237,7 @@ func (e *faultError) Error() string { return e.Err.Error() }
 func (e *faultError) Unwrap() error { return e.Err }
 
 // asFault attributes an error to an object, if it is damaged or missing.
-func asFault(o bulk.Object, err error) error {
+func asFault(o packread.Object, err error) error {
 	if view.Unreadable(err) {
 		return &faultError{view.Fault{Key: o.Key(), Err: err}}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -81,7 +81,7 @@ func (s *step) delete(ctx context.Context) error {
 			return err
 		}
 		tasks, ctx := errgroup.WithContext(ctx)
-		tasks.SetLimit(bulk.Requests)
+		tasks.SetLimit(packread.Requests)
 		for _, x := range batch {
 			tasks.Go(func() error {
 				if err := ctx.Err(); err != nil {

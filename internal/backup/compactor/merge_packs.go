@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
-	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
@@ -26,7 +26,7 @@ const logPacks = 256
 type input struct {
 	view.Listed
 	folder pack.Folder
-	object bulk.Object
+	object packread.Object
 	// shadow is set for a pack that is read but not compacted. It only shows which block versions in the
 	// other inputs have been overwritten.
 	shadow bool
@@ -89,7 +89,7 @@ type merge struct {
 // openMerge opens inputs in parallel. oldest is set if they begin the history.
 func (c *Compactor) openMerge(ctx context.Context, inputs []*input, oldest bool) (*merge, error) {
 	var tasks errgroup.Group
-	tasks.SetLimit(bulk.Requests)
+	tasks.SetLimit(packread.Requests)
 	for _, in := range inputs {
 		tasks.Go(func() error { return c.open(ctx, in) })
 	}
@@ -205,7 +205,7 @@ func (s *step) compactLog(ctx context.Context, n int) error {
 func (s *step) checkLinks(log []*input) error {
 	previous := s.m.LogDigest
 	for _, in := range log {
-		if !chain.Linked(previous, in.pack.FollowsDigest) {
+		if !packchain.Linked(previous, in.pack.FollowsDigest) {
 			return asFault(in.object, block.Errorf(block.Corrupt, "backup object %v does not continue the object that is stored before it", in.Name))
 		}
 		previous = in.pack.Digest
@@ -261,7 +261,7 @@ func (m *merge) eachGroup(ctx context.Context, visit func(*tables) error) error 
 	for _, g := range slices.Sorted(maps.Keys(groups)) {
 		t := &tables{group: g, from: groups[g], all: make([]*pack.Table, len(groups[g]))}
 		var tasks errgroup.Group
-		tasks.SetLimit(bulk.Requests)
+		tasks.SetLimit(packread.Requests)
 		for i, in := range t.from {
 			tasks.Go(func() (err error) {
 				if t.all[i], err = in.object.Table(ctx, in.pack, in.pack.Part(g)); err != nil {

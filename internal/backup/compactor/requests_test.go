@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
@@ -56,7 +56,7 @@ func TestK42CompactionOfSmallPacks(t *testing.T) {
 		after, took := w.store.Counts(), time.Since(began)
 		gets, read := after.Gets-before.Gets, after.Read-before.Read
 		t.Logf("compaction: %d GETs, %v, %v, %d at once", gets, read, took, most.Load())
-		if gets > 600 || took > 10*time.Second || most.Load() > bulk.Requests || read > before.Written {
+		if gets > 600 || took > 10*time.Second || most.Load() > packread.Requests || read > before.Written {
 			t.Error("want at most 600 GETs, 10 s, 16 requests at once, and no byte twice")
 		}
 		if n := w.manifest().Log.Number; n != 256 {

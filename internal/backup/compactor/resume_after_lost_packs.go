@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
-	"github.com/sextantdisk/sextant/internal/backup/chain"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -19,15 +19,15 @@ import (
 // compacts what is readable before them, and records the gap. The next pack must already be stored,
 // and the whole volume must be uploaded from there on. Error kinds are those of Step.
 func (c *Compactor) Bridge(ctx context.Context, to pack.Name) error {
-	before := func(n pack.Name) chain.Verdict {
+	before := func(n pack.Name) packchain.Verdict {
 		if n.Epoch > to.Epoch || n.Epoch == to.Epoch && n.Number > to.Number {
-			return chain.Superseded
+			return packchain.Superseded
 		}
-		return chain.Eligible
+		return packchain.Eligible
 	}
-	s, err := c.cfg.Volume.Locate(ctx, &chain.Rule{Judge: before})
+	s, err := c.cfg.Volume.Locate(ctx, &packchain.Rule{Judge: before})
 	if err == nil {
-		_, err = c.Resume(ctx, s, chain.Gap{To: to})
+		_, err = c.Resume(ctx, s, packchain.Gap{To: to})
 	}
 	return err
 }
@@ -36,7 +36,7 @@ func (c *Compactor) Bridge(ctx context.Context, to pack.Name) error {
 // It returns each group's position (LSN), from which the next pack continues. A reset takes effect
 // with this one manifest, so any later session can finish the full upload. Resume is for use within
 // this module. Error kinds are those of Step.
-func (c *Compactor) Resume(ctx context.Context, s *chain.Survey, gap chain.Gap) ([]pack.Position, error) {
+func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packchain.Gap) ([]pack.Position, error) {
 	m := c.clone(s.Manifest)
 	if m.Name.Epoch > c.cfg.Epoch {
 		return nil, c.fenced()
@@ -45,7 +45,7 @@ func (c *Compactor) Resume(ctx context.Context, s *chain.Survey, gap chain.Gap) 
 	if changed { // a later Step finds the dropped runs' packs, and keeps them for the longest retention
 		m.Runs, m.Positions = m.Runs[:s.Runs], nil
 	}
-	log := sliceutil.Map(s.Log, func(p chain.Pack) view.Listed { return view.Listed(p) })
+	log := sliceutil.Map(s.Log, func(p packchain.Pack) view.Listed { return view.Listed(p) })
 	positions := s.End.Positions
 	if n := len(log); gap.Reset || n == 0 && m.Log != gap.To || n > 0 && log[n-1].Name != gap.To {
 		all, err := c.mergeReadable(ctx, m, log)
@@ -128,7 +128,7 @@ func (c *Compactor) invalidate(ctx context.Context, m *pack.Manifest) error {
 	}
 	found := make([][]block.PGIndex, len(files))
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.SetLimit(bulk.Requests)
+	tasks.SetLimit(packread.Requests)
 	for i, f := range files {
 		tasks.Go(func() (err error) { found[i], err = c.groupsOf(ctx, f); return err })
 	}
@@ -140,7 +140,7 @@ func (c *Compactor) invalidate(ctx context.Context, m *pack.Manifest) error {
 		groups = append(groups, p.Group)
 	}
 	slices.Sort(groups)
-	m.Positions = sliceutil.Map(slices.Compact(groups), func(g block.PGIndex) pack.Position { return pack.Position{Group: g, LSN: chain.Reset} })
+	m.Positions = sliceutil.Map(slices.Compact(groups), func(g block.PGIndex) pack.Position { return pack.Position{Group: g, LSN: packchain.Reset} })
 	return nil
 }
 

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
@@ -179,7 +179,7 @@ func (w *runWriter) add(ctx context.Context, t *tables, pieces []retention.Piece
 		wants[p.Source] = append(wants[p.Source], pack.Want{Run: p.Run, Skip: p.Skip, Count: p.Count})
 		ofRun[sourceRun{p.Source, p.Run}] = append(ofRun[sourceRun{p.Source, p.Run}], i)
 	}
-	var jobs []bulk.Job
+	var jobs []packread.Job
 	for source, in := range t.from {
 		if len(wants[source]) == 0 {
 			continue
@@ -192,13 +192,13 @@ func (w *runWriter) add(ctx context.Context, t *tables, pieces []retention.Piece
 			v.Block, v.Count, v.Sums, v.Data = v.Block+block.Index(skip), x.Count, v.Sums[skip:], v.Data[int(skip)*block.Size:]
 			return v
 		}
-		jobs = append(jobs, bulk.Job{
+		jobs = append(jobs, packread.Job{
 			Object: in.object, Pack: in.pack, Table: t.all[source], Wants: wants[source],
 			Visit:   func(x pack.Want, data []byte) error { copy(target(x).Data, data); return nil },
 			Damaged: func(x pack.Want, why error) error { return w.writeFiller(in, t.group, target(x), why) },
 		})
 	}
-	if err := bulk.Read(ctx, jobs); err != nil {
+	if err := packread.Read(ctx, jobs); err != nil {
 		return block.Wrap(block.KindOf(err), err, "group %v", t.group)
 	}
 	if len(w.groups) == 0 {

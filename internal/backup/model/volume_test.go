@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/uplink"
+	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume"
@@ -44,7 +44,7 @@ type openVolume struct {
 	wasOff    bool
 }
 
-var _ uplink.Volume = (*openVolume)(nil)
+var _ uploadapi.Volume = (*openVolume)(nil)
 
 func (v *openVolume) lock() func() {
 	v.g.w.mu.Lock()

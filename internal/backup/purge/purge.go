@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -28,7 +28,7 @@ const (
 // Env is what a deletion needs.
 type Env struct {
 	Records *client.Client
-	Gate    *owner.Gate
+	Gate    *storeowner.Gate
 	Store   objstore.Store
 	// Publish writes the changed records to the store (K34).
 	Publish func(ctx context.Context) error
@@ -40,7 +40,7 @@ var errFinished = errors.New("the deletion has finished")
 // Backup commits the deletion of a volume's backup, publishes it, removes the objects, and drops the
 // record. With record.Automatic it only continues a deletion that was committed before. It returns
 // how many objects it removed. Error kinds: those of [client.Client.BeginDelete],
-// [owner.Gate.Confirm] and the store.
+// [storeowner.Gate.Confirm] and the store.
 func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion) (int, error) {
 	c, err := env.Gate.Confirm(ctx, env.Store)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
@@ -124,5 +124,5 @@ func (c *Client) isOwnStore(ctx context.Context) (bool, error) {
 	}
 	all, err := c.Meta.Settings(ctx)
 	x, found := sliceutil.Find(all, func(x metadata.SettingInForce) bool { return x.Name == setting.Backup.Name })
-	return found && owner.Uses(record.Cluster{Address: x.Text}, c.Store), err
+	return found && storeowner.Uses(record.Cluster{Address: x.Text}, c.Store), err
 }

@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/purge"
 	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -206,7 +206,7 @@ func (c *Client) deleteCommitted(ctx context.Context, b Backup, state record.Clu
 	if err != nil {
 		return 0, err
 	}
-	env := purge.Env{Records: records, Gate: owner.NewGate(records, c.Clock), Store: c.Store}
+	env := purge.Env{Records: records, Gate: storeowner.NewGate(records, c.Clock), Store: c.Store}
 	env.Publish = func(ctx context.Context) error { return catalog.Publish(ctx, records, c.Store, state.Generation) }
 	return purge.Backup(ctx, env, b.At.ID, why)
 }

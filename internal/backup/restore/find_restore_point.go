@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/timeparse"
@@ -368,7 +368,7 @@ func (c *Client) exactOwn(ctx context.Context, b Backup, n pack.MomentNumber, at
 		return p, missing
 	}
 	own := b.At
-	own.Store = chain.Without(own.Store, pack.Root(own.Cluster, own.ID)+string(pack.Log)+"/", func(n pack.Name) bool {
+	own.Store = packchain.Without(own.Store, pack.Root(own.Cluster, own.ID)+string(pack.Log)+"/", func(n pack.Name) bool {
 		verdict := r.Judge(client.PackOf(n))
 		return verdict == record.Foreign || verdict == record.Disowned
 	})

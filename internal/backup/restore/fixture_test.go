@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/metadata/standalone"
@@ -129,7 +129,7 @@ func (f *fixture) heartbeats() {
 
 func (f *fixture) confirm() record.Cluster {
 	f.t.Helper()
-	c, err := owner.NewGate(f.records, f.Clock).Confirm(f.ctx, f.store)
+	c, err := storeowner.NewGate(f.records, f.Clock).Confirm(f.ctx, f.store)
 	f.must(err)
 	return c
 }

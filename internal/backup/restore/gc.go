@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/compact"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/compactjob"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/upload"
@@ -60,7 +60,7 @@ func (c *Client) GC(ctx context.Context, policy retention.Policy, dryRun bool) (
 	if err != nil {
 		return nil, err
 	}
-	if err := owner.OwnershipError(state); err != nil {
+	if err := storeowner.OwnershipError(state); err != nil {
 		c.warn("nothing expires: %v", err)
 	}
 	err = forEachBackup(ctx, volumes, historyConcurrency, func(i int) (err error) {
@@ -104,8 +104,8 @@ func (c *Client) expire(ctx context.Context, b Backup, a *Expiry, policy retenti
 		return nil
 	}
 	records := c.records()
-	env := compact.Env{Records: records, Confirm: owner.NewGate(records, c.Clock).Confirm, Store: c.Store, Logger: slog.New(slog.DiscardHandler)}
-	err := compact.Detached(ctx, env, b.At.ID, record.Writer(c.random()|1))
+	env := compactjob.Env{Records: records, Confirm: storeowner.NewGate(records, c.Clock).Confirm, Store: c.Store, Logger: slog.New(slog.DiscardHandler)}
+	err := compactjob.Detached(ctx, env, b.At.ID, record.Writer(c.random()|1))
 	if errors.Is(err, block.Held) || errors.Is(err, block.Behind) || errors.Is(err, block.Fenced) {
 		return nil
 	}

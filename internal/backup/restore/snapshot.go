@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -296,7 +296,7 @@ func (c *Client) locatePinned(ctx context.Context, nameOrID, snapshot string) (B
 func (c *Client) removeSnapshot(ctx context.Context, b Backup, name string) error {
 	r, err := c.recordOf(ctx, b.At)
 	if r != nil { // a copy of the cluster must not delete the original's snapshots (K30)
-		_, err = owner.NewGate(c.records(), c.Clock).Confirm(ctx, c.Store)
+		_, err = storeowner.NewGate(c.records(), c.Clock).Confirm(ctx, c.Store)
 	}
 	if err == nil {
 		err = b.At.DropName(ctx, name)

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/check"
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/historycheck"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/timeparse"
 	"github.com/sextantdisk/sextant/internal/timeutil"
@@ -121,7 +121,7 @@ func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress)
 	}
 	c.reportFaults(ctx, v.Faults)
 	if r != nil && len(v.Faults) == 0 {
-		if err := check.New(c.records(), c.Clock).Verified(ctx, c.Store, b.At.ID); err != nil {
+		if err := historycheck.New(c.records(), c.Clock).Verified(ctx, c.Store, b.At.ID); err != nil {
 			c.warn("the verification could not be recorded in the cluster: %v", err)
 		}
 	}
@@ -151,7 +151,7 @@ func (c *Client) reportFaults(ctx context.Context, faults []view.Fault) {
 	if c.Meta == nil {
 		return
 	}
-	if err := check.Report(ctx, c.records(), c.Store, faults); err != nil {
+	if err := historycheck.Report(ctx, c.records(), c.Store, faults); err != nil {
 		c.warn("the damage could not be reported to the cluster, which will find it in a later check: %v", err)
 	}
 }

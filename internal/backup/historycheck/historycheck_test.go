@@ -1,4 +1,4 @@
-package check_test
+package historycheck_test
 
 import (
 	"errors"
@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/backuptest"
-	"github.com/sextantdisk/sextant/internal/backup/check"
+	"github.com/sextantdisk/sextant/internal/backup/historycheck"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/testutil"
@@ -38,7 +38,7 @@ func withHarness(t *testing.T, test func(*testing.T, *harness)) {
 
 func (s *harness) check(id block.VolumeID, content bool) record.Record {
 	s.t.Helper()
-	r, err := check.New(s.Records, s.Clock).Volume(s.t.Context(), s.Store, id, content)
+	r, err := historycheck.New(s.Records, s.Clock).Volume(s.t.Context(), s.Store, id, content)
 	testutil.Must(s.t, err)
 	return r
 }
@@ -103,7 +103,7 @@ func TestK38TransientFaultsAreNotDamage(t *testing.T) {
 					}
 					return nil
 				}
-				r, err := check.New(s.Records, s.Clock).Volume(t.Context(), s.Store, s.v.ID, false)
+				r, err := historycheck.New(s.Records, s.Clock).Volume(t.Context(), s.Store, s.v.ID, false)
 				if err != nil || len(r.Damage) > 0 || r.Unreadable != "" || !r.Final {
 					t.Errorf("%s hides pack %d for four minutes: %v, %+v", fault, hidden, err, r)
 				}
@@ -115,7 +115,7 @@ func TestK38TransientFaultsAreNotDamage(t *testing.T) {
 func TestK38UnlistedPackIsAnErrorOfTheStore(t *testing.T) {
 	withHarness(t, func(t *testing.T, s *harness) {
 		s.Store.Unlisted = func(k objstore.Key) bool { return k == s.packs[5].Key }
-		_, err := check.New(s.Records, s.Clock).Volume(t.Context(), s.Store, s.v.ID, false)
+		_, err := historycheck.New(s.Records, s.Clock).Volume(t.Context(), s.Store, s.v.ID, false)
 		if r := s.Record(s.v.ID); !errors.Is(err, block.Unavailable) || len(r.Damage) > 0 || !r.CheckedAt.IsZero() {
 			t.Errorf("%v, %+v", err, r)
 		}
@@ -135,11 +135,11 @@ func TestK38DamagedDataIsReported(t *testing.T) {
 				testutil.Must(t, err)
 				var faults []view.Fault
 				testutil.Must(t, h.Verify(t.Context(), func(block.ByteCount) {}, func(f view.Fault) { faults = append(faults, f) }))
-				testutil.Must(t, check.Report(t.Context(), s.Records, s.Store.Copy("other"), faults))
+				testutil.Must(t, historycheck.Report(t.Context(), s.Records, s.Store.Copy("other"), faults))
 				if r := s.Record(s.v.ID); len(r.Damage) > 0 {
 					t.Error("a fault in another store was recorded")
 				}
-				testutil.Must(t, check.Report(t.Context(), s.Records, s.Store, faults))
+				testutil.Must(t, historycheck.Report(t.Context(), s.Records, s.Store, faults))
 			}
 			r := s.Record(s.v.ID)
 			want := []record.Extent{{Offset: backuptest.GroupSize + 2*block.Size, Length: block.Size}}
@@ -153,7 +153,7 @@ func TestK38DamagedDataIsReported(t *testing.T) {
 func TestK38ReaderCannotDeclareAnObjectLost(t *testing.T) {
 	withHarness(t, func(t *testing.T, s *harness) {
 		s.check(s.v.ID, false)
-		testutil.Must(t, check.Report(t.Context(), s.Records, s.Store, []view.Fault{{Key: s.packs[1].Key, Err: block.Errorf(block.NotFound, "404")}}))
+		testutil.Must(t, historycheck.Report(t.Context(), s.Records, s.Store, []view.Fault{{Key: s.packs[1].Key, Err: block.Errorf(block.NotFound, "404")}}))
 		if r := s.Record(s.v.ID); len(r.Damage) > 0 {
 			t.Errorf("one 404 is damage: %+v", r.Damage)
 		}
@@ -212,7 +212,7 @@ func TestK33OriginIsVerifiedExactly(t *testing.T) {
 		clone := s.Clone("clone", s.v, s.packs[4].Point)
 		second := s.Clone("second", clone, s.Upload(clone, 1)[0].Point)
 		has := func(o metadata.Origin) bool {
-			there, err := check.New(s.Records, s.Clock).HasOrigin(t.Context(), s.Store, o)
+			there, err := historycheck.New(s.Records, s.Clock).HasOrigin(t.Context(), s.Store, o)
 			testutil.Must(t, err)
 			return there
 		}

@@ -1,4 +1,4 @@
-// Package bulk reads packs for compaction, fill, export and verification, within one budget of
+// Package packread reads packs for compaction, fill, export and verification, within one budget of
 // requests and memory per gateway (K42).
 //
 // Packs are sorted by group, and these readers visit groups in order. A small pack is therefore
@@ -12,4 +12,4 @@
 //
 // A pack is an object in the backup store. It has one part for each protection group, whose data is
 // stored in chunks. Fill is the background copy of a restored volume's data from the backup.
-package bulk
+package packread

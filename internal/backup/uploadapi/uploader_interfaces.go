@@ -1,12 +1,12 @@
-package uplink
+package uploadapi
 
 import (
 	"context"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
-	"github.com/sextantdisk/sextant/internal/backup/chain"
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/packchain"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
@@ -23,7 +23,7 @@ type Options struct {
 	Records Records
 	Cluster Cluster
 	// Bulk is the gateway's budget for bulk reads (K42). If it is nil, each compaction has its own.
-	Bulk *bulk.Reader
+	Bulk *packread.Reader
 	// Damaged records the damage that a compaction finds (K39). It may be nil.
 	Damaged func(context.Context, objstore.Store, []view.Fault) error
 	// Rand is the source of writer IDs and jitter. It must be safe for concurrent use. The default
@@ -136,16 +136,16 @@ type Lease interface {
 var _ Volume = (*volume.Tap)(nil)
 
 // Rule returns what a record says about the stored history, for view.Volume.Survey.
-func Rule(r *record.Record) *chain.Rule {
-	rule := &chain.Rule{Head: client.NameOf(r.Head.Pack), Digest: pack.Digest(r.Head.Digest), Adopting: r.OwesAdoption()}
-	rule.Judge = func(n pack.Name) chain.Verdict {
+func Rule(r *record.Record) *packchain.Rule {
+	rule := &packchain.Rule{Head: client.NameOf(r.Head.Pack), Digest: pack.Digest(r.Head.Digest), Adopting: r.OwesAdoption()}
+	rule.Judge = func(n pack.Name) packchain.Verdict {
 		switch r.Judge(client.PackOf(n)) {
 		case record.Superseded:
-			return chain.Superseded
+			return packchain.Superseded
 		case record.Disowned, record.Foreign:
-			return chain.Foreign
+			return packchain.Foreign
 		default:
-			return chain.Eligible
+			return packchain.Eligible
 		}
 	}
 	if s := r.Session; s.Epoch > r.Head.Pack.Epoch {
@@ -160,7 +160,7 @@ func Rule(r *record.Record) *chain.Rule {
 }
 
 // Head converts the last pack of a history to a record.Head.
-func Head(end *chain.End) record.Head {
+func Head(end *packchain.End) record.Head {
 	h := record.Head{Pack: client.PackOf(end.Name), Digest: record.Digest(end.Digest)}
 	if end.Complete.Number != 0 {
 		h.Point = client.PointOf(end.Complete)

@@ -1,4 +1,4 @@
-package compact
+package compactjob
 
 import (
 	"cmp"
@@ -7,14 +7,14 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/backup/bulk"
-	"github.com/sextantdisk/sextant/internal/backup/check"
 	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/backup/compactor"
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
+	"github.com/sextantdisk/sextant/internal/backup/historycheck"
+	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -36,7 +36,7 @@ type Authority struct {
 	// Gate and SpareKeep are Env.Confirm and Env.SpareKeep.
 	Gate      func(context.Context, objstore.Store) (record.Cluster, error)
 	SpareKeep func() retention.Policy
-	// Report records damage, as check.Report does. It may be nil.
+	// Report records damage, as historycheck.Report does. It may be nil.
 	Report func(context.Context, objstore.Store, []view.Fault) error
 	Store  objstore.Store
 
@@ -57,7 +57,7 @@ func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 	if err != nil {
 		return expiry.Terms{}, err
 	}
-	if err := owner.OwnershipError(c); err != nil {
+	if err := storeowner.OwnershipError(c); err != nil {
 		return expiry.Terms{}, err
 	}
 	if r.Generation != a.Generation || r.Epoch != a.Epoch {
@@ -120,10 +120,10 @@ func (a *Authority) Finish(ctx context.Context, r expiry.Result) error {
 // Env is what compaction needs from its gateway.
 type Env struct {
 	Records *client.Client
-	// Confirm confirms that the cluster owns the store (K30), as owner.Gate.Recheck does.
+	// Confirm confirms that the cluster owns the store (K30), as storeowner.Gate.Recheck does.
 	Confirm func(context.Context, objstore.Store) (record.Cluster, error)
 	Store   objstore.Store
-	Bulk    *bulk.Reader // may be nil
+	Bulk    *packread.Reader // may be nil
 	// Waits bounds the data in log packs, for small stores. The default is 1 GiB.
 	Waits block.ByteCount
 	// SpareKeep returns the retention of a ?spare store, which shrinks as the store fills. If it is
@@ -148,7 +148,7 @@ func Detached(ctx context.Context, env Env, id block.VolumeID, writer record.Wri
 	a := &Authority{
 		Records: env.Records, Gate: env.Confirm, Store: env.Store, SpareKeep: env.SpareKeep, Generation: r.Generation, Volume: id, Epoch: r.Epoch,
 		Report: func(ctx context.Context, s objstore.Store, faults []view.Fault) error {
-			return check.Report(ctx, env.Records, s, faults)
+			return historycheck.Report(ctx, env.Records, s, faults)
 		},
 	}
 	c := compactor.New(compactor.Config{

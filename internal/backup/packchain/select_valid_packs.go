@@ -1,4 +1,4 @@
-package chain
+package packchain
 
 import (
 	"context"

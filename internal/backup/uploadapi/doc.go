@@ -1,4 +1,4 @@
-// Package uplink defines what the uploader (package s3sync/upload) needs from its surroundings,
+// Package uploadapi defines what the uploader (package s3sync/upload) needs from its surroundings,
 // and what it offers to the backup agent.
 //
 //	Volume ──committed records──▶ uploader ──packs──▶ store
@@ -13,4 +13,4 @@
 // The agent (package agent) runs a gateway's backup tasks. A session is the upload of one open volume,
 // and its head is the last pack that it has stored without a hole before it. Package record defines the
 // other terms.
-package uplink
+package uploadapi

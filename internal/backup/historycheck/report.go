@@ -1,4 +1,4 @@
-package check
+package historycheck
 
 import (
 	"cmp"
@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
@@ -27,7 +27,7 @@ func Report(ctx context.Context, records *client.Client, s objstore.Store, fault
 		return nil
 	}
 	c, err := records.Cluster(ctx)
-	if err != nil || !c.Active || !owner.Uses(c, s) {
+	if err != nil || !c.Active || !storeowner.Uses(c, s) {
 		return err
 	}
 	faults = slices.Clone(faults)

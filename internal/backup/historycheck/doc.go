@@ -1,4 +1,4 @@
-// Package check compares a volume's stored history with its backup record (K38).
+// Package historycheck compares a volume's stored history with its backup record (K38).
 //
 // The same routine is the daily check and the adoption after an upgrade, a claim or a change of store.
 // It reports what the store has, and the metadata service decides what follows from that.
@@ -10,4 +10,4 @@
 // service knows about it. Adoption is the first check after the store has changed: the record then
 // accepts what the store has. A content check also reads all data. Package record defines the other
 // terms.
-package check
+package historycheck

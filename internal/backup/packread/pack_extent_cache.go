@@ -1,4 +1,4 @@
-package bulk
+package packread
 
 import (
 	"container/list"

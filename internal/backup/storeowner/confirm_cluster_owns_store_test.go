@@ -1,4 +1,4 @@
-package owner_test
+package storeowner_test
 
 import (
 	"errors"

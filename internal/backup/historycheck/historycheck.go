@@ -1,4 +1,4 @@
-package check
+package historycheck
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
-	"github.com/sextantdisk/sextant/internal/backup/owner"
 	"github.com/sextantdisk/sextant/internal/backup/record"
+	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/mutant"
@@ -87,7 +87,7 @@ func (c *Checker) Verified(ctx context.Context, s objstore.Store, id block.Volum
 // read returns a volume's record and its place in the store.
 func (c *Checker) read(ctx context.Context, s objstore.Store, id block.VolumeID) (record.Record, view.Volume, error) {
 	r, cluster, err := c.records.Record(ctx, id)
-	if err == nil && !owner.Uses(cluster, s) {
+	if err == nil && !storeowner.Uses(cluster, s) {
 		err = block.Errorf(block.Stale, "%s is no longer the cluster's backup store", s)
 	}
 	return r, view.Volume{Store: s, Cluster: cluster.ID, ID: id}, err
