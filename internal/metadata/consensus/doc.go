@@ -16,7 +16,7 @@
 //     committed. A leader that hears of a position beyond its own stops (D7, rpc_interceptor.go).
 //   - A member votes and stands for election only after other processes have told it how far the
 //     log was committed, because its directory may have been restored or may have lost its log (D8,
-//     block_votes_while_stale.go).
+//     no_voting_while_stale.go).
 //   - A member never discards entries that it has applied; it stops instead (D9, log_truncation_guard.go).
 //   - A data directory belongs to one member of one cluster, and to one process at a time.
 //
