@@ -10,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/attach/greet"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
 // Settings are the options that the operator can change while a volume is attached.
@@ -75,7 +76,7 @@ func (k *Supervisor) tryChange(ctx context.Context, c changeRequest) {
 		if err == nil && c.to.Patience != timeout {
 			err = k.cfg.Driver.Patience(d.Index, d.backend(), c.to.Patience)
 		}
-		if err != nil && s != nil {
+		if err != nil {
 			s.shutdown()
 			s = nil
 		}
@@ -117,12 +118,8 @@ func gatewaysFile(volume string) string { return filepath.Join(runDir, volume+".
 
 // Remember saves the gateways through which a volume is attached.
 func Remember(cfg Config) {
-	names := make([]string, 0, len(cfg.Gateways))
-	for _, g := range cfg.Gateways {
-		names = append(names, string(g))
-	}
 	if os.MkdirAll(runDir, 0o755) == nil {
-		_ = os.WriteFile(gatewaysFile(cfg.Volume), []byte(strings.Join(names, "\n")), 0o644) // only a convenience
+		_ = os.WriteFile(gatewaysFile(cfg.Volume), []byte(strings.Join(sliceutil.Strings(cfg.Gateways), "\n")), 0o644) // only a convenience
 	}
 }
 

@@ -14,11 +14,9 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// The operator waits for a device's first connection. So if that fails, the error gives the reason
-// for each gateway.
-
-// connectFirst tries the gateways in order, to get a device's first connection. Error kinds: those of
-// greet.Go, and Version if a gateway is too old.
+// connectFirst tries the gateways in order, to get a device's first connection. The operator is
+// waiting, so the error gives the reason for each gateway. Error kinds: those of greet.Go, and Version
+// if a gateway is too old.
 func (k *Supervisor) connectFirst(ctx context.Context) (at int, s *socket, e greet.Export, err error) {
 	return tryGateways(k.cfg.Gateways, func(a greet.Address) (*socket, greet.Export, error) { return k.openNamed(ctx, a) })
 }
@@ -104,8 +102,8 @@ func explainBusy(cfg Config, err error) error {
 	}
 	d := Device{Index: cfg.Index}
 	by := ""
-	if pid, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/pid", sysBlock, d.Index)); err == nil {
-		by = fmt.Sprintf(" (pid %s)", strings.TrimSpace(string(pid)))
+	if pid, err := d.attribute("pid"); err == nil {
+		by = fmt.Sprintf(" (pid %s)", pid)
 	}
 	return block.Errorf(block.Held, "%s is in use%s: omit the device to use a free one", d.Path(), by)
 }

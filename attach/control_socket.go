@@ -123,7 +123,6 @@ func isPrivileged(conn *net.UnixConn) bool {
 	return err == nil && (cred.Uid == 0 || int(cred.Uid) == os.Geteuid())
 }
 
-// peerCredentials returns the credentials of the process at the other end of conn.
 func peerCredentials(conn *net.UnixConn) (cred *unix.Ucred, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -146,13 +145,14 @@ func callHelper(volume string, r request) (a reply, err error) {
 	if r.Change != nil {
 		timeout = changeTimeout
 	}
-	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
-		return a, block.Wrap(block.Unavailable, err, "contacting the attach helper of volume %s", volume)
+	err = conn.SetDeadline(time.Now().Add(timeout))
+	if err == nil {
+		err = json.NewEncoder(conn).Encode(r)
 	}
-	if err := json.NewEncoder(conn).Encode(r); err != nil {
-		return a, block.Wrap(block.Unavailable, err, "contacting the attach helper of volume %s", volume)
+	if err == nil {
+		err = json.NewDecoder(conn).Decode(&a)
 	}
-	if err := json.NewDecoder(conn).Decode(&a); err != nil {
+	if err != nil {
 		return a, block.Wrap(block.Unavailable, err, "contacting the attach helper of volume %s", volume)
 	}
 	return a, nil

@@ -118,9 +118,8 @@ func (d Device) openers() (all []string, err error) {
 
 // numbers returns the device numbers of the device and its partitions, such as "43:0".
 func (d Device) numbers() (all []string, err error) {
-	dir := fmt.Sprintf("%s/nbd%d", sysBlock, d.Index)
-	partitions, _ := filepath.Glob(dir + "/nbd*/dev") // the pattern is valid
-	for _, name := range append(partitions, dir+"/dev") {
+	partitions, _ := filepath.Glob(d.sysPath("nbd*/dev")) // the pattern is valid
+	for _, name := range append(partitions, d.sysPath("dev")) {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			return nil, block.Wrap(block.NotFound, err, "%s", d.Path())

@@ -43,6 +43,16 @@ const backendPrefix = "sextant/"
 // sysBlock is the sysfs directory of block devices. Tests override it.
 var sysBlock = "/sys/block"
 
+func (d Device) sysPath(name string) string {
+	return fmt.Sprintf("%s/nbd%d/%s", sysBlock, d.Index, name)
+}
+
+// attribute reads one of the device's files in sysfs.
+func (d Device) attribute(name string) (string, error) {
+	text, err := os.ReadFile(d.sysPath(name))
+	return strings.TrimSpace(string(text)), err
+}
+
 // Devices returns all volumes that are attached to this kernel.
 func Devices() ([]Device, error) {
 	names, err := filepath.Glob(sysBlock + "/nbd*/backend")
@@ -64,8 +74,8 @@ func Devices() ([]Device, error) {
 			continue
 		}
 		d := Device{Index: nbdlink.Index(i), Volume: volume, ID: id, Attachment: attachment}
-		if size, err := os.ReadFile(dir + "/size"); err == nil {
-			sectors, _ := strconv.ParseUint(strings.TrimSpace(string(size)), 10, 64) // the kernel always writes a number
+		if size, err := d.attribute("size"); err == nil {
+			sectors, _ := strconv.ParseUint(size, 10, 64) // the kernel always writes a number
 			d.Size = block.ByteCount(sectors) * 512
 		}
 		all = append(all, d)
@@ -85,10 +95,11 @@ func Find(name string) (Device, bool, error) {
 	return Device{}, false, err
 }
 
-// ioTimeoutMillis is the device's io_timeout, in milliseconds.
+// ioTimeoutMillis is the device's io_timeout: how soon the kernel resends a request that was lost with
+// a dead socket.
 const ioTimeoutMillis = "2000"
 
-// tuneTimeout is how long tune waits for the kernel.
+// tuneTimeout is how long tune waits for the kernel to apply the device's queue settings.
 const tuneTimeout = time.Second
 
 // tune overrides the driver's unsuitable defaults (A1). Requests that were lost with a dead socket
@@ -113,15 +124,14 @@ func (d Device) drain() error { return d.setQueue("max_sectors_kb", "1024") }
 // defaultReadAheadKiB lists the kernel's defaults for read_ahead_kb, before and since Linux 6.11.
 var defaultReadAheadKiB = []string{"128", "256"}
 
-// readAheadKiB is the value that replaces them.
+// readAheadKiB is the read-ahead that Sextant sets in place of the kernel's default.
 const readAheadKiB = "2048"
 
 // raiseReadAhead replaces the kernel's default read-ahead, and keeps any other value, which the
 // operator has chosen (A16). Some kernels return to the default on every drain and resize. It may
 // wait for the requests in flight. Errors are ignored, because they only cost speed.
 func (d Device) raiseReadAhead() {
-	text, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/queue/read_ahead_kb", sysBlock, d.Index))
-	if err == nil && slices.Contains(defaultReadAheadKiB, strings.TrimSpace(string(text))) {
+	if kib, err := d.attribute("queue/read_ahead_kb"); err == nil && slices.Contains(defaultReadAheadKiB, kib) {
 		_ = d.setQueue("read_ahead_kb", readAheadKiB)
 	}
 }
@@ -129,8 +139,8 @@ func (d Device) raiseReadAhead() {
 // tuned reports whether the device's io_timeout is ioTimeoutMillis (A1). Any change to the driver's
 // request timeout overwrites io_timeout.
 func (d Device) tuned() bool {
-	text, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/queue/io_timeout", sysBlock, d.Index))
-	return err == nil && strings.TrimSpace(string(text)) == ioTimeoutMillis
+	millis, err := d.attribute("queue/io_timeout")
+	return err == nil && millis == ioTimeoutMillis
 }
 
 // presetWait is how long the helper waits for a setting that the kernel may also apply later.
@@ -145,13 +155,12 @@ func (d Device) presetTimeout() {
 
 // busy reports whether the kernel is waiting for replies to requests. Flushes are not counted.
 func (d Device) busy() bool {
-	text, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/inflight", sysBlock, d.Index))
-	return err != nil || strings.Trim(string(text), " 0\n") != ""
+	counts, err := d.attribute("inflight")
+	return err != nil || strings.Trim(counts, " 0\n") != ""
 }
 
-// setQueue writes one of the device's queue settings in sysfs.
 func (d Device) setQueue(name, value string) error {
-	file := fmt.Sprintf("%s/nbd%d/queue/%s", sysBlock, d.Index, name)
+	file := d.sysPath("queue/" + name)
 	if err := os.WriteFile(file, []byte(value), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return block.Wrap(block.Unavailable, err, "%s", file)
 	}
@@ -161,7 +170,7 @@ func (d Device) setQueue(name, value string) error {
 // notifyUdev makes udev examine the device again. Kernels before 6.16 notify udev too early, before
 // the device's backend attribute, which names the volume, is in sysfs.
 func (d Device) notifyUdev() error {
-	file := fmt.Sprintf("%s/nbd%d/uevent", sysBlock, d.Index)
+	file := d.sysPath("uevent")
 	if err := os.WriteFile(file, []byte("change"), 0); err != nil {
 		return block.Wrap(block.Unavailable, err, "%s", file)
 	}
@@ -189,7 +198,7 @@ func (d Device) readFirstBlock() error {
 // top of it.
 func (d Device) Uses() ([]string, error) {
 	var all []string
-	number, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/dev", sysBlock, d.Index))
+	number, err := d.attribute("dev")
 	if err != nil {
 		return nil, block.Wrap(block.NotFound, err, "%s", d.Path())
 	}
@@ -198,14 +207,14 @@ func (d Device) Uses() ([]string, error) {
 		return nil, err
 	}
 	for _, m := range mounts {
-		if m.number == strings.TrimSpace(string(number)) {
+		if m.number == number {
 			all = append(all, "mounted on "+m.Folder)
 		}
 	}
 	if swaps, err := os.ReadFile("/proc/swaps"); err == nil && bytes.Contains(swaps, []byte(d.Path()+" ")) {
 		all = append(all, "in use as swap")
 	}
-	holders, _ := filepath.Glob(fmt.Sprintf("%s/nbd%d/holders/*", sysBlock, d.Index)) // the pattern is valid
+	holders, _ := filepath.Glob(d.sysPath("holders/*")) // the pattern is valid
 	for _, h := range holders {
 		all = append(all, "under "+filepath.Base(h))
 	}
@@ -236,8 +245,8 @@ func (d Device) openExclusive() (release func(), err error) {
 
 // ReadOnly reports whether the device is read-only.
 func (d Device) ReadOnly() bool {
-	text, err := os.ReadFile(fmt.Sprintf("%s/nbd%d/ro", sysBlock, d.Index))
-	return err == nil && strings.TrimSpace(string(text)) == "1"
+	ro, err := d.attribute("ro")
+	return err == nil && ro == "1"
 }
 
 // blankBytes is how much of a device is checked before a file system is created on it.
@@ -269,8 +278,7 @@ func (d Device) awaitGone(timeout time.Duration) bool {
 	return false
 }
 
-// exists reports whether the device still exists.
 func (d Device) exists() bool {
-	_, err := os.Stat(fmt.Sprintf("%s/nbd%d/backend", sysBlock, d.Index))
+	_, err := os.Stat(d.sysPath("backend"))
 	return err == nil
 }

@@ -79,8 +79,11 @@ func (s *socket) sinceReply() (quiet time.Duration, waiting, known bool) {
 }
 
 // shutdown shuts the connection down, for the kernel as well. Unsent data is discarded when the driver
-// releases the socket (A6).
+// releases the socket (A6). It does nothing on a nil socket.
 func (s *socket) shutdown() {
+	if s == nil {
+		return
+	}
 	s.once.Do(func() {
 		if s.relay != nil {
 			s.relay.abort()

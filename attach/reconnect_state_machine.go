@@ -7,14 +7,14 @@ type Time = time.Duration
 
 // The state machine's intervals and timeouts.
 const (
-	// probeInterval is how often a gateway is probed while a reply is outstanding. idleProbeInterval is how long
-	// an idle gateway may go unprobed. responseTimeout is how long a gateway may be unresponsive, and
-	// ackTimeout how long sent data may go without any acknowledgement, before the connection is
-	// considered dead (A5).
-	probeInterval     = time.Second
+	// probeInterval is how often a gateway is probed with a handshake while a reply is outstanding.
+	probeInterval = time.Second
+	// idleProbeInterval is how long an idle gateway may go unprobed.
 	idleProbeInterval = 15 * time.Second
-	responseTimeout   = 5 * time.Second
-	ackTimeout        = 7 * time.Second
+	// The connection counts as dead once the gateway has not responded for responseTimeout, or TCP has
+	// not acknowledged sent data for ackTimeout (A5).
+	responseTimeout = 5 * time.Second
+	ackTimeout      = 7 * time.Second
 	// pauseThreshold detects that the helper, and perhaps its whole host, was suspended: two steps
 	// of the state machine are at least this far apart. The gateway's silence during such a gap
 	// does not count towards its timeouts.
@@ -29,7 +29,6 @@ const (
 	maxBackoff = 2 * time.Second
 )
 
-// phase is the current state of a stateMachine.
 type phase uint8
 
 const (
@@ -60,7 +59,6 @@ type stateMachine struct {
 	awakeSince     Time // since when the helper has run without a pause
 }
 
-// eventKind is the type of an input to the state machine.
 type eventKind uint8
 
 const (
@@ -208,8 +206,7 @@ func (m *stateMachine) whileDialing(now Time, what eventKind) actions {
 			m.tried++
 			return actions{dial: true}
 		}
-		m.backoff = min(max(2*m.backoff, minBackoff), maxBackoff)
-		m.phase, m.deadline = phaseBackoff, now+m.backoff
+		m.backOff(now)
 	}
 	return actions{}
 }
@@ -238,7 +235,11 @@ func (m *stateMachine) whileSwitching(now Time, what eventKind) actions {
 
 // retryLater discards the new socket, and backs off before the next attempt.
 func (m *stateMachine) retryLater(now Time) actions {
+	m.backOff(now)
+	return actions{discard: true}
+}
+
+func (m *stateMachine) backOff(now Time) {
 	m.backoff = min(max(2*m.backoff, minBackoff), maxBackoff)
 	m.phase, m.deadline = phaseBackoff, now+m.backoff
-	return actions{discard: true}
 }

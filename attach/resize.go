@@ -24,11 +24,9 @@ const (
 	maxDrainLifts = 7
 )
 
-// pollSize asks the gateway whether the volume has grown (A8). If it has, pollSize drains the
-// requests in flight, and then sends an event with the new size. The resize waits for requests too,
-// but the driver accepts no new socket during it. Draining first makes stuck requests block here,
-// where a new socket can still rescue them. The gateway lifts the volume's rate limits for both
-// waits, so that each takes milliseconds.
+// pollSize asks the gateway whether the volume has grown. If so, it drains the requests in flight and
+// then sends an event with the new size. The driver accepts no new socket during a resize, so stuck
+// requests must block here first, where a new socket can still rescue them (A8).
 func (k *Supervisor) pollSize(ctx context.Context) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

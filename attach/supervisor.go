@@ -220,7 +220,7 @@ func (k *Supervisor) Keep(ctx context.Context) error {
 	}
 }
 
-// nextEvent returns the next event, or false if ctx has ended.
+// nextEvent returns the next input for the state machine, or false if ctx has ended.
 func (k *Supervisor) nextEvent(ctx context.Context, tick <-chan time.Time) (event, bool) {
 	changes := k.changes
 	if !k.machine.canSwitch() {
@@ -232,9 +232,7 @@ func (k *Supervisor) nextEvent(ctx context.Context, tick <-chan time.Time) (even
 			return event{}, false
 		case e := <-k.events:
 			if e.attempt != 0 && e.attempt != k.attempts { // the result of an abandoned attempt
-				if e.socket != nil {
-					e.socket.shutdown()
-				}
+				e.socket.shutdown()
 				e = event{kind: evTick}
 			}
 			return e, true
@@ -281,7 +279,7 @@ func (k *Supervisor) checkSocket() eventKind {
 	return evTick
 }
 
-// apply applies an event's data to the Supervisor.
+// apply updates the Supervisor's sockets and status from an event, before the state machine sees it.
 func (k *Supervisor) apply(ctx context.Context, e event) {
 	switch e.kind {
 	case evTick:
@@ -293,9 +291,7 @@ func (k *Supervisor) apply(ctx context.Context, e event) {
 	case evSwitched, evNotSwitched:
 		k.finishChange(e)
 	case evInstalled:
-		if k.socket != nil {
-			k.socket.shutdown()
-		}
+		k.socket.shutdown()
 		k.socket, k.next = k.next, nil
 	case evInstallFailed:
 		k.cfg.Logger.Warn("the kernel rejected the new connection", "device", k.device.Path(), "err", e.err)

@@ -14,20 +14,16 @@ import (
 // former gateway's lease to expire before it answers.
 const dialTimeout = 30 * time.Second
 
-// perform carries out the actions that the state machine requested.
 func (k *Supervisor) perform(ctx context.Context, t actions) {
 	if t.dial && k.socket != nil && k.Status().Gateway != "" && k.machine.tried == 1 {
 		k.cfg.Logger.Warn("lost the connection to the gateway", "device", k.device.Path(), "volume", k.device.Volume)
 	}
-	if t.close && k.socket != nil {
+	if t.close {
 		k.socket.shutdown()
 	}
 	if t.discard {
-		for _, s := range []*socket{k.next, k.socket} {
-			if s != nil {
-				s.shutdown()
-			}
-		}
+		k.next.shutdown()
+		k.socket.shutdown()
 		k.next = nil
 	}
 	switch {
@@ -49,9 +45,7 @@ func (k *Supervisor) spawn(ctx context.Context, f func() event) {
 		select {
 		case k.events <- e:
 		case <-ctx.Done():
-			if e.socket != nil {
-				e.socket.shutdown()
-			}
+			e.socket.shutdown()
 		}
 	})
 }
@@ -72,7 +66,6 @@ func (k *Supervisor) dial(ctx context.Context) {
 	})
 }
 
-// install passes the next socket to the kernel.
 func (k *Supervisor) install(ctx context.Context) {
 	next, expired, timeout := k.next, k.expired, k.cfg.Patience
 	if expired {
@@ -92,7 +85,6 @@ func (k *Supervisor) install(ctx context.Context) {
 	})
 }
 
-// probe checks whether the gateway is alive.
 func (k *Supervisor) probe(ctx context.Context) {
 	gateway := k.cfg.Gateways[k.machine.current]
 	k.spawn(ctx, func() event {
@@ -105,7 +97,7 @@ func (k *Supervisor) probe(ctx context.Context) {
 	})
 }
 
-// open connects to a gateway.
+// open connects to a gateway and opens the export, within dialTimeout.
 func open(ctx context.Context, gateway greet.Address, export string) (*socket, greet.Export, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

@@ -19,13 +19,13 @@ import (
 // accessState is the state of a volume's access list. It is guarded by clientSet.mu.
 type accessState struct {
 	list *metadata.Access
-	// inForce is the number of the last list that was in force for all clients.
+	// inForce is the version number of the last access list that all clients were known to obey.
 	inForce metadata.AccessNumber
 	// draining is set when a new list removes a client's right. It stays set until no write from
 	// before the revocation can still take effect (U5).
 	draining bool
-	// attachments is the attachment list that arrived with access list number attachmentsList.
-	// adoptAttachmentsLocked copies it to clientSet.attachments before their next use (U6).
+	// attachments is the list of machines that may reconnect, as received with version attachmentsList
+	// of the access list. adoptAttachmentsLocked copies it to clientSet.attachments before use (U6).
 	attachments     *metadata.Roll
 	attachmentsList metadata.AccessNumber
 }
@@ -93,7 +93,7 @@ func (g *AdmittedClient) disconnectIfRevokedLocked() {
 	}
 }
 
-// accessInForce returns the number of the newest list that is fully in force.
+// accessInForce returns the version number of the newest access list that all clients obey.
 func (s *clientSet) accessInForce() *metadata.AccessNumber {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,11 +115,9 @@ var errListChanging = block.Errorf(block.Unavailable, "a change to the volume's 
 
 // drainingLocked reports whether a write from before a revocation can still take effect (U5).
 //
-// A client leaves only after all its requests were answered, so each of its records has then
-// committed or timed out. A timed-out record can still commit. It does not name its client, which
-// may also have left before the revocation, so drainingLocked waits for all timed-out records.
-// Closing or fencing the volume discards those records without committing them, so s.ended is
-// checked last.
+// A client leaves only after each of its records has committed or timed out. A timed-out record can
+// still commit and does not name its client, so drainingLocked waits for all of them. Closing or
+// fencing the volume discards those records without committing them, so s.ended is checked last.
 func (s *clientSet) drainingLocked() bool {
 	if !s.mu.access.draining {
 		return false
@@ -148,11 +146,10 @@ func (v *Volume) hasUnackedWrites() (unacked bool) {
 	return unacked || v.timedOut.bytes.Load() > 0 && !mutant.On(mutant.NoWaitForFailedWrites)
 }
 
-// receiveAttachments stores the attachment list that came with an access list, after applyAccess
-// has applied that access list. The metadata service rejects attachment updates that are based on
-// an earlier access list, so the first attachment list received with an access list is current. It
-// is only set aside here, because s.attachments.mu is held during remote calls and lease renewals
-// must not wait for that lock.
+// receiveAttachments stores the list of machines that may reconnect, which came with version list of
+// the access list. Call it after applyAccess. Only the first copy received for a version is kept: it is
+// current, because the metadata service rejects updates based on an earlier version. It is applied
+// later, because lease renewals must not wait for s.attachments.mu, which is held during remote calls.
 func (s *clientSet) receiveAttachments(list metadata.AccessNumber, r *metadata.Roll) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,8 +162,8 @@ func (s *clientSet) receiveAttachments(list metadata.AccessNumber, r *metadata.R
 	}
 }
 
-// adoptAttachmentsLocked applies what receiveAttachments set aside. The caller holds
-// s.attachments.mu and s.mu.
+// adoptAttachmentsLocked makes the attachment list from the last lease renewal (see receiveAttachments)
+// the current one. The caller holds s.attachments.mu and s.mu.
 func (s *clientSet) adoptAttachmentsLocked() {
 	if s.mu.access.attachmentsList <= s.attachments.list {
 		return

@@ -104,13 +104,6 @@ func (a *ackReader) drop(key pollset.Key) {
 	delete(a.mu.streams, key)
 }
 
-func (a *ackReader) stream(key pollset.Key) *ackStream {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.mu.streams[key]
-}
-
-// stop stops the ack reader and ends all its connections.
 func (a *ackReader) stop(why error) {
 	_ = a.set.Close() // it may be closed already
 	a.mu.Lock()
@@ -149,7 +142,9 @@ func (a *ackReader) run() {
 
 // fetch processes the data available on one connection, and ends its stream on error or EOF.
 func (a *ackReader) fetch(b *outbox, key pollset.Key) {
-	s := a.stream(key)
+	a.mu.Lock()
+	s := a.mu.streams[key]
+	a.mu.Unlock()
 	if s == nil {
 		return
 	}

@@ -12,11 +12,9 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// A client machine that loses its gateway later resumes with the state that it has in memory,
-// because a file system does not reread what it has cached. If another machine has mounted and
-// changed the volume in the meantime, that would corrupt the file system. So the metadata service
-// keeps an attachment list for each volume, which names the attachments that may reconnect (A12). A
-// gateway updates it before a new client starts to write.
+// An attachment is one client machine's use of a volume, together with the data that it has cached. The
+// metadata service lists the attachments that may reconnect. A machine is dropped from that list before
+// another starts to write without it, because its cache would then corrupt the file system (A12).
 
 // attachmentList lists the attachments that may reconnect to a volume. An empty list means that
 // nothing was recorded, so any attachment may reconnect.
@@ -41,9 +39,8 @@ func (l attachmentList) mayReconnect(client string) bool {
 }
 
 // isWriter reports whether a client can start to write without a change to the attachment list. A
-// client without an attachment can if the list names no attachments. A client with an attachment
-// can if it has written before: the other clients then already expect its writes, as machines that
-// share a cluster file system do.
+// client without an attachment can if the list names no attachments. One with an attachment can if it
+// has written before: the others then expect its writes, as in a cluster file system.
 func (l attachmentList) isWriter(client string, attached bool) bool {
 	if !attached {
 		return !slices.ContainsFunc(l, func(a metadata.Attachment) bool { return a.Client != "" })
@@ -74,7 +71,7 @@ type attachmentState struct {
 	mu     sync.Mutex // held during calls to the metadata service
 	all    attachmentList
 	number metadata.NoteNumber   // sequence number of the last call
-	list   metadata.AccessNumber // the access list on which field all is based
+	list   metadata.AccessNumber // the version of the access list that all is based on
 }
 
 // newAttachment creates an attachment for a client. It returns "" if the metadata service does not

@@ -14,14 +14,14 @@ import (
 
 // Archive backs up volumes.
 type Archive interface {
-	// Opened is called for each volume that this gateway opens.
+	// Opened starts the backup of a volume that this gateway has just opened.
 	Opened(t *Tap) Backup
 }
 
 // Backup is an Archive's state for one volume. Its methods never wait for a backup store.
 type Backup interface {
-	// Last is called before the volume is closed, when no request is in flight. It consumes the
-	// remaining records.
+	// Last hands the backup the volume's final records. It is called before the volume is closed, when
+	// no request is in flight.
 	Last()
 	// Want is called at each lease renewal with whether the volume should be backed up.
 	Want(saved bool)
@@ -38,15 +38,15 @@ type Backup interface {
 	// Refused reports whether the backup store rejects requests for a reason that the operator must
 	// fix.
 	Refused() bool
-	// Over is called once the volume is closed or fenced, after which the Tap returns no more
-	// records. had is true if this gateway certainly owned the volume until Last was called.
+	// Over is called once the volume is closed or fenced, after which the Tap returns no more records.
+	// had is true if the close was clean: no other gateway took the volume before Last was called.
 	Over(had bool)
 }
 
 // Tap gives a volume's backup access to its committed records. Writes never wait for it (K6).
 type Tap struct {
 	v *Volume
-	// idle lets the backup sleep while there are no records to consume.
+	// idle lets the backup sleep while the volume has no new records to upload.
 	idle   idleWait
 	closed atomic.Bool
 	// ended is true while the volume runs without a backup. interrupted is true if ended has been
@@ -136,8 +136,7 @@ func (t *Tap) Cut() Cut {
 // confirmed that this gateway owns the volume (K2).
 func (t *Tap) Confirmed() pg.Time { return t.v.confirmedAt() }
 
-// Confirm renews the lease now, so that the metadata service confirms that this gateway owns the
-// volume. See Confirmed.
+// Confirm renews the volume's lease now, which proves that this gateway still owns it. See Confirmed.
 func (t *Tap) Confirm() error { return t.v.renewLease() }
 
 // Forget prevents restore points before the given time from becoming snapshots. It returns the
@@ -152,21 +151,18 @@ func (t *Tap) Sleep(done <-chan struct{}, busy func() bool) {
 	t.idle.sleep(done, func() bool { return t.v.activeRings.Load() > 0 || busy() })
 }
 
-// Wake interrupts Sleep.
-func (t *Tap) Wake() { t.idle.wake() }
+// Wake interrupts Sleep. It does nothing on a nil Tap.
+func (t *Tap) Wake() {
+	if t != nil {
+		t.idle.wake()
+	}
+}
 
 // endBackup tells the backup that the volume is closed or fenced. Only the first call has an
 // effect.
 func (v *Volume) endBackup(had bool) {
 	if v.backup != nil && v.tap.closed.CompareAndSwap(false, true) {
 		v.backup.Over(had)
-	}
-}
-
-// wake is called when a group starts to keep records in memory.
-func (t *Tap) wake() {
-	if t != nil {
-		t.idle.wake()
 	}
 }
 

@@ -1,6 +1,9 @@
 package volume
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/volume/pg"
@@ -29,28 +32,30 @@ func (h *Handle) Kick() {
 	h.b.run()
 }
 
-// mayWrite blocks a client's first change until the client may write. On error it passes the error
-// to w and returns false.
+// mayWrite blocks a client's first write, zero or trim until the metadata service knows that the client
+// writes (A12). On error it passes the error to w and returns false.
 func (h *Handle) mayWrite(w Waiter) bool {
 	if h.client == nil || h.client.writes {
 		return true
 	}
 	h.Kick() // send the batched requests before blocking
 	if err := h.client.beginWriting(w); err != nil {
-		h.b.notify(w, err)
-		h.b.run()
+		h.reject(w, err)
 		return false
 	}
 	return true
 }
 
+// reject fails a request that has not started.
+func (h *Handle) reject(w Waiter, err error) {
+	h.b.notify(w, err)
+	h.b.run()
+}
+
 func (h *Handle) markDirty(g *group) {
-	for _, x := range h.dirty {
-		if x == g {
-			return
-		}
+	if !slices.Contains(h.dirty, g) {
+		h.dirty = append(h.dirty, g)
 	}
-	h.dirty = append(h.dirty, g)
 }
 
 // begin admits an operation of n bytes at off. blocks is the memory that its data needs. On error,
@@ -58,20 +63,14 @@ func (h *Handle) markDirty(g *group) {
 func (h *Handle) begin(off block.Offset, n, blocks block.ByteCount, w Waiter) *writeOp {
 	v := h.v
 	if err := v.check(off, n); err != nil {
-		h.b.notify(w, err)
-		h.b.run()
+		h.reject(w, err)
 		return nil
 	}
 	bytes := blocks + opBytes
 	if !v.pending.try(bytes) {
 		h.Kick() // send the batched requests, because we are about to wait for them
 		if !v.pending.wait(bytes, func() bool { return disconnected(w) }) {
-			err := v.ended()
-			if err == nil {
-				err = errDisconnected
-			}
-			h.b.notify(w, err)
-			h.b.run()
+			h.reject(w, cmp.Or(v.ended(), errDisconnected))
 			return nil
 		}
 	}
@@ -173,8 +172,8 @@ func (h *Handle) afterPlacing(o *writeOp, i block.PGIndex, f func(b *outbox, g *
 	}
 }
 
-// afterPlacement returns the callback for a piece of o that waits for its group to be placed. The
-// callback issues the piece by calling f.
+// afterPlacement returns a callback that runs once the metadata service has chosen nodes for a new
+// group. The callback calls f to issue the part of o that lies in that group.
 func (o *writeOp) afterPlacement(f func(b *outbox, g *group)) placedFunc {
 	return func(b *outbox, g *group, err error) {
 		if err == nil && disconnected(o.waiter) {
@@ -217,8 +216,8 @@ func edgeBytes(off block.Offset, n block.ByteCount) (bytes block.ByteCount) {
 	return bytes
 }
 
-// splitPiece splits a piece into a partial first block, whole blocks, and a partial last block. A
-// piece that lies within one block is all head.
+// splitPiece splits a byte range into head bytes of a partial first block, count whole blocks from
+// first on, and tail bytes of a partial last block. A range within one block is all head.
 func splitPiece(p block.Piece) (head int, first block.Index, count block.Count, tail int) {
 	start, end := uint64(p.Start), uint64(p.Start+p.Length)
 	up := (start + block.Size - 1) / block.Size

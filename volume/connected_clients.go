@@ -73,7 +73,7 @@ type clientSet struct {
 	mu struct {
 		sync.Mutex
 		here    map[*AdmittedClient]struct{}
-		waiting []string // see Others
+		waiting []string // clients of a former gateway that may be about to reconnect
 		access  accessState
 	}
 }
@@ -179,9 +179,9 @@ func (s *clientSet) unused() bool {
 	return s.unattended.Load() || s.mu.here != nil && len(s.mu.here) == 0
 }
 
-// alive returns the connected clients that have an attachment and whose machines are known to be
-// up. It skips the client whose name is in but. An open connection does not prove that a machine is
-// up: it may stay open for minutes after the machine's network has failed.
+// alive returns the connected clients that have an attachment and whose machines are known to be up,
+// except the client named but. An open connection does not prove that a machine is up: it may stay open
+// for minutes after the machine's network has failed.
 func (s *clientSet) alive(but string) (all []string) {
 	s.mu.Lock()
 	served := slices.Collect(maps.Keys(s.mu.here))

@@ -11,10 +11,10 @@ import (
 
 // Counters holds totals since the volume was opened. They may be read at any time.
 type Counters struct {
-	Reads        atomic.Uint64 // pieces read from segments
+	Reads        atomic.Uint64 // read requests to segments, of at most maxReadBytes each
 	CorruptReads atomic.Uint64 // replies that reported a damaged copy
 	Mended       atomic.Uint64 // blocks sent to repair a damaged copy
-	Hedged       atomic.Uint64 // pieces requested from another copy because the first was late
+	Hedged       atomic.Uint64 // reads repeated on another copy because the first was late
 	Brought      atomic.Uint64 // bytes copied from the backup that the volume was created from
 	Traffic      Traffic       // updated by the code that serves the clients
 }

@@ -6,17 +6,12 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// When the disks of a group are full, a write is refused unless it needs no additional space in the
-// long run. An overwrite qualifies, because the cleaner reclaims the old version. This matters
-// because a file system must write its journal in order to delete files. If it cannot, it is
-// unusable for its client.
+// When a group's disks are full, overwrites are still accepted, because garbage collection reclaims the
+// old version and a file system must write its journal in order to delete files. Only the segments know
+// which blocks exist, so the gateway asks one of them first, which costs a round trip.
 //
-// Only the segments know which blocks exist, so the group asks one of them before it adds the write
-// to the chain. That costs a round trip, but only when the disks are full.
-//
-// A journal that has not wrapped around yet contains blocks that were never written, and these look
-// just like the blocks of a new file. So short writes to new blocks are accepted too, up to a
-// limit. File systems use short writes for their journals and long ones for files.
+// A journal that has not wrapped around yet contains blocks that were never written. So short writes to
+// new blocks are accepted too, up to a limit: file systems use long writes for files.
 
 const (
 	// shortWrite is the size at which a write counts as long: 128 KiB, the size into which the
@@ -44,7 +39,7 @@ func (g *group) checkOverwriteLocked(r *record) {
 	}}
 	read := &readOp{g: g, owner: o, block: r.Block, count: r.Count, began: g.v.now()}
 	read.runs = func(runs []wire.Run) { o.runs = append(o.runs, runs...) }
-	g.v.jobs.add(func(b *outbox) { read.begin(b) }) // deferred, because we are in the middle of a step
+	g.v.jobs.add(read.begin) // deferred, because the group's lock is held
 }
 
 // pieceDone is called with the segment's reply. The group's lock may be held.

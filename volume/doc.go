@@ -45,19 +45,9 @@
 // clients and to the metadata service (attachments.go). No other lock is held across I/O, and no
 // lock is held while a Waiter is notified.
 //
-// A Pool runs these goroutines:
-//   - One per connection to keep it up. Each link has two connections. For the read connection this
-//     goroutine also reads the replies.
-//   - One per record connection to serve its wait list (L1).
-//   - One per four processors to read acks (ackReader).
-//   - One for hedging and one for deadlines (L4).
-//   - Short-lived ones for probes and address lookups.
-//
-// A Volume runs these:
-//   - One each for ticks, the lease, opening groups, membership changes and deferred jobs.
-//   - One for each group that is being placed.
-//   - One that fills the volume from its origin.
-//   - If it is encrypted, one that unwraps new keys and one that re-encrypts old data.
-//
-// Close waits for all of them.
+// A Pool runs a goroutine per connection (two per link), another per record connection for its waitList
+// (L1), the ackReaders, one for hedging, one for deadlines (L4), and short-lived ones for probes and
+// address lookups. A Volume runs one each for ticks, the lease, opening groups, membership changes,
+// deferred jobs, each group being placed, filling, unwrapping new keys and re-encrypting. Close waits
+// for all of them.
 package volume

@@ -16,10 +16,9 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// The gateway encrypts the blocks of an encrypted volume. Segments receive the ciphertext with
-// cipher metadata (nonce and tag) for each block, and treat it like any other data (E1). A write is
-// checked for zeroes and encrypted before its group's lock is taken, and is then checksummed. A
-// read has its checksums verified and is then decrypted.
+// The gateway encrypts blocks, and segments store each with its cipher metadata: nonce and tag (E1). A
+// write is encrypted before its group's lock is taken, and then checksummed. A read has its checksums
+// verified and is then decrypted.
 
 // encryptor encrypts and decrypts the blocks of a volume. It is nil if the volume is not encrypted.
 type encryptor struct {
@@ -28,7 +27,7 @@ type encryptor struct {
 	// wrapped holds those keys, or newer ones, in wrapped form. The backup stores them with the
 	// data.
 	wrapped atomic.Pointer[metadata.Keys]
-	draw    crypt.Draw
+	draw    crypt.Draw // random part of every nonce, chosen when the volume is opened
 	// revision is the revision of the keys in use. rekeying is true while newer keys are being
 	// unwrapped.
 	revision       atomic.Uint32
@@ -39,8 +38,8 @@ type encryptor struct {
 	// knownKeys holds all data keys seen since the volume was opened. It includes keys that the
 	// volume no longer needs, because a read in flight may still need them. Only rekey modifies it.
 	knownKeys []block.DataKey
-	// keysChanged is signaled when the keys may have changed. rewritten is the offset up to which
-	// old data had been re-encrypted at that time.
+	// keysChanged wakes the reencryptor when the keys may have changed. rewritten is the volume offset
+	// up to which old data had been re-encrypted at that time.
 	keysChanged chan struct{}
 	rewritten   atomic.Uint64
 	rewriting   atomic.Bool // a block is being rewritten; see rewriteBlock
@@ -51,7 +50,6 @@ type encryptor struct {
 	}
 }
 
-// scratchPool pools the scratch memory for ciphers.
 var scratchPool = sync.Pool{New: func() any { return new(crypt.Scratch) }}
 
 // unwrap returns the data keys of a volume. Open calls it before the volume is taken from any other
@@ -158,17 +156,17 @@ func (e *encryptor) useNewestKey(pg block.PGIndex, c *change) ([]block.CipherMet
 // reads into writes.
 func (g *group) rewriteBlock(b *outbox, at block.Index) {
 	if s := g.v.encryptor; s != nil && s.rewriting.CompareAndSwap(false, true) {
-		g.beginRMW(b, &newRewriteOp(g, g.v.newWriteOp(rewriteWaiter{s}, 0), at, 1, true).Item)
+		g.beginRMW(b, &newRewriteOp(g, g.v.newWriteOp(rewriteWaiter{enc: s}, 0), at, 1, true).Item)
 	}
 }
 
-// rewriteWaiter is the Waiter for a block rewrite, successful or not.
-type rewriteWaiter struct{ *encryptor }
+// rewriteWaiter lets rewriteBlock start the next rewrite once this one has ended.
+type rewriteWaiter struct {
+	backgroundWaiter
+	enc *encryptor
+}
 
-func (r rewriteWaiter) Done(error)     { r.rewriting.Store(false) }
-func (rewriteWaiter) Flusher() Flusher { return noopFlusher{} }
-func (rewriteWaiter) HungUp() bool     { return false }
-func (rewriteWaiter) Cut() bool        { return false }
+func (r rewriteWaiter) Done(error) { r.enc.rewriting.Store(false) }
 
 // countBadReply records that a node returned a block with a valid checksum that was not written
 // there. 'sextant status' then names the node (E6).
@@ -184,7 +182,7 @@ func (e *encryptor) countBadReply(node block.NodeID) {
 	e.mu.badReplies[node]++
 }
 
-// verifies reports whether replies are compared with those of another zone (E10).
+// verifies reports whether each read must be confirmed by a copy in another zone (--verify-reads, E10).
 func (e *encryptor) verifies() bool { return e != nil && e.wrapped.Load().VerifyReads }
 
 // report adds the key revision to the counters that a lease renewal sends. It also adds the number
@@ -269,10 +267,7 @@ func (e *encryptor) rekey() error {
 	e.revision.Store(uint32(v.Keys.Revision))
 	e.failedRevision.Store(0)
 	e.rewritten.Store(uint64(v.Rewritten))
-	select {
-	case e.keysChanged <- struct{}{}:
-	default:
-	}
+	signal(e.keysChanged)
 	e.log.Info("switched to the volume's newest keys", "data_key", uint32(keys[len(keys)-1].Number))
 	return nil
 }

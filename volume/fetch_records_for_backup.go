@@ -2,32 +2,19 @@ package volume
 
 import (
 	"context"
-	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
+	"github.com/sextantdisk/sextant/internal/wireclient"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume/quorum"
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// The backup fetches records that are no longer in the gateway's memory from a segment. It uses its
-// own connection and the same messages as a segment that catches up (R20, R21). fetchTimeout is the
-// timeout for each request.
-
-const fetchTimeout = 30 * time.Second
-
-// donor is a connection to a segment that has a complete copy of a group.
-type donor struct {
-	wire.Identity
-	stop func() bool
-	send func(frame []byte) error
-	read *wire.Reader
-	end  func() error
-}
-
-// donor connects to a segment that has every record up to upTo. Error kinds: Unavailable.
-func (t *Tap) donor(ctx context.Context, i block.PGIndex, upTo block.LSN) (*donor, error) {
+// donor connects to a segment that has every record up to upTo. The backup uses it to fetch records
+// that are no longer in the gateway's memory, like a segment that catches up (R20, R21). Error kinds:
+// Unavailable.
+func (t *Tap) donor(ctx context.Context, i block.PGIndex, upTo block.LSN) (*wireclient.Conn, error) {
 	g := t.v.groups.get(i)
 	if g == nil {
 		return nil, block.Errorf(block.NotFound, "volume %s has no group %v", t.v.info.Name, i)
@@ -49,50 +36,9 @@ func (t *Tap) donor(ctx context.Context, i block.PGIndex, upTo block.LSN) (*dono
 			err = failed
 			continue
 		}
-		d := &donor{Identity: g.identity(r.members[m].ID), read: read, end: nc.Close}
-		d.stop = context.AfterFunc(ctx, func() { nc.Close() })
-		d.send = func(frame []byte) error {
-			_ = nc.SetDeadline(t.v.cfg.Pool.cfg.Clock.Now().Add(fetchTimeout))
-			_, err := nc.Write(frame)
-			return err
-		}
-		return d, nil
+		return wireclient.NewConn(ctx, nc, read, g.identity(r.members[m].ID), t.v.cfg.Pool.cfg.Clock), nil
 	}
 	return nil, err
-}
-
-func (d *donor) close() {
-	d.stop()
-	_ = d.end()
-}
-
-// call sends a request and reads its reply. Error kinds: Unavailable, or the kind with which the
-// segment refused the request.
-func (d *donor) call(frame []byte, answer wire.Type) (meta []byte, payload *slab.Buffer, err error) {
-	if err := d.send(frame); err != nil {
-		return nil, nil, block.Wrap(block.Unavailable, err, "sending a request to a segment")
-	}
-	h, meta, err := d.read.Next()
-	switch {
-	case err != nil:
-		return nil, nil, block.Wrap(block.Unavailable, err, "waiting for %v", answer)
-	case h.Type == wire.TypeRefuse:
-		var r wire.Refuse
-		if err := r.Decode(meta); err != nil {
-			return nil, nil, err
-		}
-		return nil, nil, r.Err()
-	case h.Type != answer:
-		return nil, nil, block.Errorf(block.Invalid, "received %v instead of %v", h.Type, answer)
-	}
-	if h.PayloadLen > 0 {
-		payload = slab.Get(h.PayloadLen)
-		if err := d.read.Payload(payload.Bytes()); err != nil {
-			payload.Release()
-			return nil, nil, block.Wrap(block.Unavailable, err, "receiving %v", answer)
-		}
-	}
-	return meta, payload, nil
 }
 
 // Fetch reads a group's committed records in (after, upTo] from a segment's log. It passes them
@@ -103,9 +49,9 @@ func (t *Tap) Fetch(ctx context.Context, i block.PGIndex, after, upTo block.LSN,
 	if err != nil {
 		return err
 	}
-	defer d.close()
+	defer d.Close()
 	for after < upTo {
-		meta, payload, err := d.call((&wire.Fetch{Identity: d.Identity, After: after, UpTo: upTo}).Append(nil, 1), wire.TypeRecords)
+		meta, payload, err := d.Exchange((&wire.Fetch{Identity: d.Ident, After: after, UpTo: upTo}).Append(nil, 1), wire.TypeRecords)
 		if err != nil {
 			return err
 		}
@@ -149,16 +95,14 @@ func (t *Tap) Changed(ctx context.Context, i block.PGIndex, after block.LSN) (le
 	if err != nil {
 		return nil, 0, err
 	}
-	defer d.close()
+	defer d.Close()
 	upTo = ^block.LSN(0)
 	for next := block.Index(0); ; {
-		meta, payload, err := d.call((&wire.Leaves{Identity: d.Identity, After: after, Block: next}).Append(nil, 1), wire.TypeMarks)
+		meta, payload, err := d.Exchange((&wire.Leaves{Identity: d.Ident, After: after, Block: next}).Append(nil, 1), wire.TypeMarks)
 		if err != nil {
 			return nil, 0, err
 		}
-		if payload != nil {
-			payload.Release()
-		}
+		releaseBuffer(payload)
 		var m wire.Marks
 		if err := m.Decode(meta); err != nil {
 			return nil, 0, err

@@ -10,9 +10,9 @@ import (
 	"github.com/sextantdisk/sextant/volume/quorum"
 )
 
-// waitList queues the members that have records to send while their record connection is full (L1).
-// They then take turns to send. While the connection has room, senders only read the busy flag:
-// they take no lock and wake no goroutine.
+// waitList queues the segments (group members) that have records to send while their shared connection
+// is full (L1). They then take turns to send. While the connection has room, senders only read the busy
+// flag: they take no lock and wake no goroutine.
 type waitList struct {
 	// busy is set from the first call to add until all queued members have had their turn to send.
 	busy atomic.Bool
@@ -35,12 +35,8 @@ func (w *waitList) add(r *route) {
 
 // signal wakes serveTurns if any member is waiting. It never blocks.
 func (w *waitList) signal() {
-	if !w.busy.Load() {
-		return
-	}
-	select {
-	case w.wake <- struct{}{}:
-	default:
+	if w.busy.Load() {
+		signal(w.wake)
 	}
 }
 
@@ -68,8 +64,8 @@ func (l *link) serveTurns(o *recordConn, stop <-chan struct{}) {
 			return
 		case <-o.waiting.wake:
 		}
-		// A failed connection drops what it is given and always looks empty. The loop still
-		// ends, because each member stops at its send window.
+		// A failed connection discards its data and so never looks full. The loop still ends, because
+		// each member stops at its limit of unacknowledged bytes (pg.SendWindow).
 		for {
 			r, allowance, ok := o.waiting.next(o.QueuedBytes())
 			if !ok {
@@ -94,9 +90,8 @@ func (g *group) turn(b *outbox, l *link, m quorum.Member, allowance block.ByteCo
 	return sent
 }
 
-// awaitTurnsLocked puts members on the wait lists of their links. It skips a member whose
-// connection has closed, because a pg.Down input will reset that member. It also skips a member
-// whose group is no longer attached to the link.
+// awaitTurnsLocked queues members for a turn to send on their connections, which are full. It skips a
+// member whose connection has closed (a pg.Down input will reset it) or that has left the group.
 func (g *group) awaitTurnsLocked(members quorum.Votes) {
 	for m, l := range g.membership.Load().links {
 		if !members.Has(quorum.Member(m)) {

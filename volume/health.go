@@ -68,10 +68,8 @@ func (v *Volume) PendingBytes() block.ByteCount {
 	return block.ByteCount(max(v.pending.used.Load(), 0))
 }
 
-// The metadata service replaces a copy only if enough other copies are complete. Only the volume's
-// writer knows which are, so it reports that with each lease renewal.
-
-// incompleteGroups returns the groups that have incomplete copies.
+// incompleteGroups returns the groups that have incomplete copies, for the lease renewal. The metadata
+// service replaces a copy only if enough others are complete, and only the gateway knows which are.
 func (v *Volume) incompleteGroups() *metadata.Lacking {
 	l := &metadata.Lacking{}
 	var without []metadata.GroupLack // groups that lack only the copies of a dropped zone
@@ -88,9 +86,9 @@ func (v *Volume) incompleteGroups() *metadata.Lacking {
 	return l
 }
 
-// worstGroups returns the groups with the most incomplete copies, up to the limit in most. The
-// groups in without lack only the copies of a dropped zone. They come last, so that they do not
-// crowd out groups that need action.
+// worstGroups returns at most most groups, those with the most incomplete copies first. The groups in
+// without lack only the copies of a lost zone that they have stopped using (R29). They come last, so
+// that they do not crowd out groups that need action.
 func worstGroups(groups, without []metadata.GroupLack, most int) (_ []metadata.GroupLack, more bool) {
 	if len(groups) > most {
 		slices.SortStableFunc(groups, func(a, b metadata.GroupLack) int { return bits.OnesCount32(b.Copies) - bits.OnesCount32(a.Copies) })
@@ -103,14 +101,8 @@ func worstGroups(groups, without []metadata.GroupLack, most int) (_ []metadata.G
 // expected, because they join one after the other.
 const joinGrace = 3 * time.Second
 
-// openTime is the time at which a group was opened.
-type openTime pg.Time
-
-func (b openTime) recent(now pg.Time) bool { return now-pg.Time(b) < joinGrace }
-
-// incompleteCopies returns the group's incomplete copies. All copies count as incomplete until the
-// group is open. out is a bit mask of the copies that the group currently runs without (see
-// metadata.PGConfig.Out).
+// incompleteCopies returns the group's incomplete copies: all of them until the group is open. out is a
+// bit mask of the copies that the group runs without, because their zone was lost (R29).
 func (g *group) incompleteCopies() (l metadata.Lack, out uint32) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -120,7 +112,7 @@ func (g *group) incompleteCopies() (l metadata.Lack, out uint32) {
 			out |= 1 << i
 		}
 	}
-	l = metadata.Lack{Membership: r.cfg.Membership, Copies: 1<<len(r.cfg.Segments) - 1, Opening: g.openedAt.recent(g.v.now())}
+	l = metadata.Lack{Membership: r.cfg.Membership, Copies: 1<<len(r.cfg.Segments) - 1, Opening: g.v.now()-g.openedAt < joinGrace}
 	if g.mu.gone || g.mu.machine.Phase() != pg.Open {
 		return l, out
 	}
@@ -201,7 +193,7 @@ func (v *Volume) unhealthy() (out []metadata.SegmentHealth, wentBack []metadata.
 					wentBack = append(wentBack, start)
 				}
 			}
-			if st.Complete() || g.openedAt.recent(v.now()) || len(out) >= metadata.MaxUnhealthy {
+			if st.Complete() || v.now()-g.openedAt < joinGrace || len(out) >= metadata.MaxUnhealthy {
 				continue
 			}
 			out = append(out, metadata.SegmentHealth{PG: g.index, Segment: s.ID, State: segmentStates[st.State],

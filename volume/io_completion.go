@@ -1,6 +1,10 @@
 package volume
 
-import "github.com/sextantdisk/sextant/internal/block"
+import (
+	"slices"
+
+	"github.com/sextantdisk/sextant/internal/block"
+)
 
 // Waiter receives the result of an operation.
 type Waiter interface {
@@ -43,12 +47,9 @@ type notification struct {
 }
 
 func (b *outbox) link(l *link) {
-	for _, x := range b.links {
-		if x == l {
-			return
-		}
+	if !slices.Contains(b.links, l) {
+		b.links = append(b.links, l)
 	}
-	b.links = append(b.links, l)
 }
 
 // notify queues a notification for w. run delivers it, so that it never happens under a lock.
@@ -60,7 +61,9 @@ func (b *outbox) run() {
 		for i := range b.pending {
 			t := b.pending[i]
 			b.pending[i] = notification{}
-			b.flusher(t.w.Flusher())
+			if f := t.w.Flusher(); !slices.Contains(b.flushers, f) {
+				b.flushers = append(b.flushers, f)
+			}
 			t.w.Done(t.err)
 		}
 		b.pending = b.pending[:0]
@@ -75,13 +78,4 @@ func (b *outbox) run() {
 		b.flushers[i] = nil
 	}
 	b.flushers = b.flushers[:0]
-}
-
-func (b *outbox) flusher(f Flusher) {
-	for _, x := range b.flushers {
-		if x == f {
-			return
-		}
-	}
-	b.flushers = append(b.flushers, f)
 }

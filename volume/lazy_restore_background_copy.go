@@ -31,8 +31,8 @@ const (
 	fillRetry           = 5 * time.Second
 	// maxFailedGroups is how many groups may fail before the origin is considered unreachable.
 	maxFailedGroups = 3
-	// maxTouched limits the queue of units that clients have read and that are copied first. A unit
-	// that does not fit is copied by the sequential pass.
+	// maxTouched limits the queue of 1 MiB units that clients have read, which are copied from the
+	// backup first. A unit that does not fit is copied later, by the sequential pass.
 	maxTouched = 256
 )
 
@@ -44,7 +44,7 @@ type unit struct {
 
 func unitOf(g block.PGIndex, b block.Index) unit { return unit{g, b - b%block.Index(unitBlocks)} }
 
-// touch asks for the unit that contains block b to be copied soon.
+// touch asks for the unit that contains block b to be copied from the backup ahead of the others.
 func (o *origin) touch(g block.PGIndex, b block.Index) {
 	select {
 	case o.touched <- unitOf(g, b):
@@ -52,7 +52,7 @@ func (o *origin) touch(g block.PGIndex, b block.Index) {
 	}
 }
 
-// fill runs until the volume has all its data and the metadata service has recorded that.
+// fill copies the backup's data into the volume, until it has all and the metadata service knows.
 func (o *origin) fill() {
 	v := o.v
 	room := semaphore.NewWeighted(fillConcurrency)
@@ -76,7 +76,7 @@ func (o *origin) fill() {
 	}
 }
 
-// failing reports whether the last attempt failed and nothing has been copied since.
+// failing reports whether the last attempt to copy from the backup failed, with no progress since.
 func (o *origin) failing() bool {
 	if o == nil {
 		return false
@@ -108,7 +108,7 @@ func (o *origin) commitFilled() {
 	}
 }
 
-// fillTouched copies the units that clients have read, ahead of the sequential pass.
+// fillTouched copies the parts of the backup that clients have read, ahead of the sequential pass.
 func (o *origin) fillTouched(room *semaphore.Weighted) {
 	last := unit{pg: ^block.PGIndex(0)}
 	for {
@@ -139,8 +139,8 @@ func (v *Volume) Brought() (bytes block.ByteCount, whole bool, err error) {
 	return block.ByteCount(v.counters.Brought.Load()), o == nil, err
 }
 
-// copyAll copies all groups. A group that fails does not block the others, but copyAll gives up
-// after maxFailedGroups failures.
+// copyAll copies all groups from the backup. A group that fails does not block the others, but copyAll
+// gives up after maxFailedGroups failures.
 func (o *origin) copyAll(ctx context.Context, room *semaphore.Weighted) error {
 	groups, err := o.reader.Groups(ctx)
 	if err != nil {
@@ -167,7 +167,7 @@ func (o *origin) copyGroup(ctx context.Context, room *semaphore.Weighted, g bloc
 	if err != nil || len(has) == 0 {
 		return err
 	}
-	lacks, err := o.missingBlocks(g)
+	lacks, err := o.v.blockRanges(g, true)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (o *origin) copyGroup(ctx context.Context, room *semaphore.Weighted, g bloc
 	return cmp.Or(err, damaged)
 }
 
-// isDamage reports whether the origin has lost data, as opposed to being unreachable.
+// isDamage reports whether err means that the backup has lost data, as opposed to being unreachable.
 func isDamage(err error) bool { return errors.Is(err, block.Corrupt) || errors.Is(err, block.NotFound) }
 
 // intersect returns the blocks that are in both lists. Both must be in ascending order.
@@ -219,11 +219,6 @@ func intersect(a, b []BlockRange) (all []BlockRange) {
 		}
 	}
 	return all
-}
-
-// missingBlocks returns the blocks of a group that its segments do not have.
-func (o *origin) missingBlocks(g block.PGIndex) (missing []BlockRange, err error) {
-	return o.v.blockRanges(g, true)
 }
 
 // blockRanges returns the ranges of a group that its segments report as zeroes or, if zero is
@@ -259,8 +254,8 @@ func (backgroundWaiter) Flusher() Flusher { return noopFlusher{} }
 func (backgroundWaiter) HungUp() bool     { return false }
 func (backgroundWaiter) Cut() bool        { return false }
 
-// startUnit copies a unit in the background once the semaphore admits it, and then calls done.
-// missing is as for fetch.
+// startUnit copies a unit from the backup in a new goroutine, once room admits it, and then calls done.
+// missing lists the blocks that the segments lack, or is nil (see fetch).
 func (o *origin) startUnit(ctx context.Context, room *semaphore.Weighted, u unit, missing []BlockRange, done func(error)) {
 	if o.v.lowOnSpace.Load() {
 		done(errLowOnSpace)
@@ -319,7 +314,7 @@ func (o *origin) fetch(ctx context.Context, u unit, missing, has []BlockRange, t
 	return needed, nil
 }
 
-// copyUnit copies a unit from the origin to the volume.
+// copyUnit copies one unit (unitBlocks blocks) from the backup to the volume's segments.
 func (o *origin) copyUnit(ctx context.Context, u unit, missing []BlockRange) error {
 	n := min(unitBlocks, block.Count(o.v.info.Geometry.PGSize/block.Size)-block.Count(u.first))
 	has, err := o.reader.Data(ctx, u.pg, u.first, n)
@@ -360,8 +355,8 @@ func (w chanWaiter) Flusher() Flusher { return noopFlusher{} }
 func (w chanWaiter) HungUp() bool     { return false }
 func (w chanWaiter) Cut() bool        { return false }
 
-// fillOp is a unit of the origin's data that is being written to a group. Like a partial-block
-// write, it reads before it writes, but it reads only the map of which blocks exist.
+// fillOp writes a unit of the backup's data to a group. It first asks a segment which blocks exist, and
+// then writes only the others. Like a partial-block write, it holds back overlapping writes meanwhile.
 type fillOp struct {
 	rmw.Item
 	g          *group
@@ -415,7 +410,6 @@ func (f *fillOp) resumeLocked(b *outbox, err error) {
 	f.end(b, err)
 }
 
-// end completes the unit's operation and releases its buffer.
 func (f *fillOp) end(b *outbox, err error) {
 	f.op.pieceDone(b, err)
 	f.buf.Release()

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -11,13 +12,9 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// A restored or cloned volume has an origin: a restore point in the backup. Data that its segments
-// do not have yet is read from there. Every read and map reply says which blocks the segment has.
-// Those blocks are the volume's own, and all others have the origin's contents (K15). There is no
-// separate list of copied blocks that could be lost or disagree with the data.
-//
-// This works only as long as nothing creates a hole where the origin has data. So until all data is
-// copied, zeroes are written to such blocks as data, and a trim skips them (K16).
+// A restored or cloned volume has an origin: a restore point in the backup. Blocks that its segments do
+// not have yet are read from there (K15). So until all data is copied, nothing may create a hole where
+// the origin has data: zeroes are written to such blocks as data, and a trim skips them (K16).
 
 // Origin provides the data that a volume was created from. Its methods are safe for concurrent use,
 // and return the same error kinds as a backup store.
@@ -73,10 +70,6 @@ type origin struct {
 // could finish between the two calls, and a caller that saw neither a group nor an origin would
 // take the group to be empty.
 func (v *Volume) currentOrigin() *origin { return v.origin.Load() }
-
-func newOrigin(v *Volume, from Origin) *origin {
-	return &origin{v: v, reader: from, touched: make(chan unit, maxTouched), filled: make(chan struct{})}
-}
 
 // close waits for all calls to the origin to return, and closes the origin. The volume must already
 // be closed or fenced.
@@ -149,7 +142,7 @@ type originRead struct {
 	missing []BlockRange
 }
 
-// fillGaps arranges for the blocks that r finds missing to be read from the origin.
+// fillGaps makes r read the blocks that the segments do not have yet from the backup.
 func (o *origin) fillGaps(r *readOp) {
 	t := &originRead{origin: o, owner: r.owner, pg: r.g.index, first: r.block, to: r.dst}
 	known := r.runs
@@ -207,10 +200,7 @@ func (o *origin) clear(off block.Offset, n block.ByteCount, typ wire.RecordType,
 				err = o.clearPiece(ctx, p, piece, typ, edges)
 			}
 		})
-		if waited := p.wait(); err == nil {
-			err = waited
-		}
-		return err
+		return cmp.Or(err, p.wait())
 	}, func(b *outbox, err error) { b.notify(w, err) })
 }
 
@@ -288,8 +278,7 @@ func (o *origin) mapExtents(off block.Offset, n block.ByteCount, set func([]Exte
 // maxExtents limits the size of one Map result for a volume that is still copying its data.
 const maxExtents = 4096
 
-// originExtents returns the origin's extents within e, an extent for which the segments have no
-// data.
+// originExtents returns the backup's extents within e, a range for which the segments have no data.
 func (o *origin) originExtents(ctx context.Context, off block.Offset, e Extent) (all []Extent, err error) {
 	o.v.info.Geometry.Split(off, e.Length, func(p block.Piece) {
 		if err == nil {
@@ -337,11 +326,8 @@ func (p *multiPart) begin(part func(h *Handle)) {
 }
 
 func (p *multiPart) awaitOne() {
-	err := <-p.results
+	p.err = cmp.Or(p.err, <-p.results)
 	p.inFlight--
-	if p.err == nil {
-		p.err = err
-	}
 }
 
 // wait waits for all parts to finish and returns the first error.
@@ -349,9 +335,7 @@ func (p *multiPart) wait() error {
 	for p.inFlight > 0 {
 		p.awaitOne()
 	}
-	if p.zeroed != nil {
-		p.zeroed.Release()
-	}
+	releaseBuffer(p.zeroed)
 	return p.err
 }
 

@@ -104,10 +104,7 @@ func (v *Volume) renewLease() error {
 	v.clients.receiveAttachments(reply.Access.Last(), reply.Roll)
 	v.encryptor.updateKeys(reply.Keys)
 	if reply.Wanted {
-		select {
-		case v.clients.wanted <- struct{}{}:
-		default:
-		}
+		signal(v.clients.wanted)
 	}
 	if v.backup != nil {
 		v.backup.Want(!reply.Unsaved)

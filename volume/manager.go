@@ -189,10 +189,9 @@ func (m *Manager) openVolume(ctx context.Context, s *sharedVolume, configure fun
 	return v, err
 }
 
-// publish wakes the callers that wait for s to open. First it shuts down any other volume that was
-// opened under the same name. That volume was deleted or renamed, and its clients should not have
-// to wait for the next lease renewal to find out. If s itself was deleted after it was opened, s is
-// shut down instead.
+// publish wakes the callers that wait for s to open. First it shuts down any other open volume of the
+// same name, which must have been deleted or renamed, so that its clients find out before the next
+// lease renewal. If it is s that was deleted, after it was opened, s is shut down instead.
 func (m *Manager) publish(s *sharedVolume) {
 	for {
 		m.mu.Lock()
@@ -235,7 +234,7 @@ func (m *Manager) Release(v *Volume) {
 	m.tasks.Go(func() { m.closeVolume(v) }) // already shut down; Close waits for its goroutines
 }
 
-// leave removes a user. The last user to leave starts the linger timer.
+// leave removes a user of the volume. If no new user comes within linger of the last one, it is closed.
 func (m *Manager) leave(s *sharedVolume) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

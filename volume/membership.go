@@ -1,6 +1,8 @@
 package volume
 
 import (
+	"slices"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume/pg"
@@ -15,7 +17,7 @@ type membership struct {
 	quorum  *quorum.Config
 	members []metadata.Segment
 	links   []*link
-	// readOrder lists the member numbers in use, the home first. See orderForReads.
+	// readOrder lists the member numbers in the order of preference for reads. See orderForReads.
 	readOrder []quorum.Member
 }
 
@@ -49,14 +51,7 @@ func newMembership(p *Pool, of metadata.Quorum, before *quorum.Config, cfg metad
 }
 
 // member returns the number of the member that uses link l, or -1.
-func (ms *membership) member(l *link) quorum.Member {
-	for m, x := range ms.links {
-		if x == l {
-			return quorum.Member(m)
-		}
-	}
-	return -1
-}
+func (ms *membership) member(l *link) quorum.Member { return quorum.Member(slices.Index(ms.links, l)) }
 
 // quorumUp reports whether there are connections to a write quorum.
 func (ms *membership) quorumUp() bool {

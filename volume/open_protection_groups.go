@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume/pg"
 )
@@ -16,7 +17,7 @@ import (
 // that have too few copies. Until that report, no group can change its membership (R23).
 const openReportInterval = 10 * time.Second
 
-// In the background, openBatch groups are opened per openPause.
+// Groups that no request has needed yet are opened in batches of openBatch, with openPause in between.
 const (
 	openBatch = 10
 	openPause = 10 * time.Millisecond
@@ -117,13 +118,7 @@ func (o *groupOpener) await() {
 		return
 	default:
 	}
-	timer := o.cfg.Pool.cfg.Clock.NewTimer(openReportInterval)
-	defer timer.Stop()
-	select {
-	case <-o.ctx.Done():
-	case <-o.allOpen:
-	case <-timer.C():
-	}
+	clock.SleepOrWake(o.ctx, o.cfg.Pool.cfg.Clock, openReportInterval, o.allOpen)
 }
 
 // unopened returns the groups that existed when the volume was opened and are not open yet.
@@ -138,9 +133,9 @@ func (o *groupOpener) unopened() (left []block.PGIndex) {
 	return left
 }
 
-// refetchRecoveryConditions fetches the configuration of the unopened groups whose recovery has
-// extra conditions (PGConfig.Reached or GivenUp), because the operator may have relaxed those
-// conditions (D14).
+// refetchRecoveryConditions fetches the configuration of the unopened groups that may open only once
+// they find a certain LSN or all their copies (PGConfig.Reached, GivenUp), because the operator may
+// have waived that (D14).
 func (o *groupOpener) refetchRecoveryConditions(left []block.PGIndex) {
 	for _, i := range left {
 		if g := o.groups.get(i); g != nil && (g.membership.Load().cfg.Reached > 0 || g.membership.Load().cfg.GivenUp > 0) {

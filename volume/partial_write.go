@@ -34,7 +34,8 @@ func (g *group) newEdit(o *writeOp, b block.Index, at, n int, with []byte, buf *
 	return e
 }
 
-// maxPromptEdit is longer than an edit takes if its block can be read without waiting.
+// maxPromptEdit is the age at which a partial-block write counts as having waited, so that it must
+// check whether its client is still connected (D12).
 const maxPromptEdit = 10 * time.Millisecond
 
 // queuedChange is a write, zero or trim that waits for an overlapping read-modify-write, or for its
@@ -45,7 +46,7 @@ type queuedChange struct {
 	change change
 }
 
-// waitLocked queues a change.
+// waitLocked queues a change until the group is open and no read-modify-write overlaps it.
 func (g *group) waitLocked(o *writeOp, c change) {
 	if c.buf != nil {
 		c.buf.Retain()
@@ -55,12 +56,9 @@ func (g *group) waitLocked(o *writeOp, c change) {
 	g.mu.rmw.Wait(&q.Item)
 }
 
-// end completes the change's piece of its operation and releases its buffer.
 func (q *queuedChange) end(b *outbox, err error) {
 	q.op.pieceDone(b, err)
-	if q.change.buf != nil {
-		q.change.buf.Release()
-	}
+	releaseBuffer(q.change.buf)
 }
 
 // edit starts a partial-block write, or queues it behind other changes to its block.
@@ -83,7 +81,7 @@ func (g *group) edit(b *outbox, e *edit) {
 
 func (g *group) startEditLocked(b *outbox, e *edit) {
 	g.startRMWLocked(b, &e.Item)
-	e.waited = e.waited || e.image == nil
+	e.waited = e.waited || e.image == nil // no image: its read has not started
 }
 
 // rmwOp is a read-modify-write: an operation that has to read before it can issue its records. It
@@ -95,7 +93,7 @@ type rmwOp interface {
 	end(b *outbox, err error)
 }
 
-// startRMWLocked starts an rmwOp that overlaps no other item.
+// startRMWLocked starts a read-modify-write that overlaps no other active or queued change.
 func (g *group) startRMWLocked(b *outbox, i *rmw.Item) {
 	if g.mu.timedOut.shouldFailFast(g.v.ioTimeout(), g.membership.Load()) {
 		endWaiting(b, i, g.timeoutErrorLocked())
@@ -108,7 +106,7 @@ func (g *group) startRMWLocked(b *outbox, i *rmw.Item) {
 	g.advanceEditsLocked()
 }
 
-// advanceEditsLocked starts the reads of the rmwOps that are ready.
+// advanceEditsLocked starts the read of each read-modify-write whose earlier writes have all committed.
 func (g *group) advanceEditsLocked() {
 	m := g.mu.machine
 	if m.Phase() != pg.Open {
@@ -116,13 +114,12 @@ func (g *group) advanceEditsLocked() {
 	}
 	for _, i := range g.mu.rmw.Ready(nil, m.Tail(), m.Committed()) {
 		r := i.Owner.(rmwOp).read()
-		// Defer the read, because we may be in the middle of a step.
-		g.v.jobs.add(func(b *outbox) { r.begin(b) })
+		g.v.jobs.add(r.begin) // deferred, because the group's lock is held
 	}
 }
 
-// readDone resumes an rmwOp after its read, and then the changes that wait for it. It defers the
-// work, because it may be called with the group's lock held if the read failed immediately.
+// readDone resumes a read-modify-write after its read, and then the changes that wait for it. It defers
+// the work, because it is called with the group's lock held if the read failed immediately.
 func (g *group) readDone(i *rmw.Item, err error) {
 	g.v.jobs.add(func(b *outbox) {
 		g.mu.Lock()
@@ -137,7 +134,7 @@ func (g *group) readDone(i *rmw.Item, err error) {
 	})
 }
 
-// read is called with the group's lock held.
+// read returns the read of the block to modify, without starting it. The caller holds the group's lock.
 func (e *edit) read() *readOp {
 	e.image = slab.Get(block.Size)
 	r := &readOp{g: e.g, owner: e, block: e.Block, count: 1, dst: e.image.Bytes(), began: e.Began}
@@ -191,9 +188,7 @@ func (g *group) runQueueLocked(b *outbox) {
 			g.startRMWLocked(b, i)
 		case *queuedChange:
 			g.issueDelayedLocked(b, w.op, w.change)
-			if w.change.buf != nil {
-				w.change.buf.Release()
-			}
+			releaseBuffer(w.change.buf)
 		}
 	}
 }
@@ -222,19 +217,20 @@ func endWaiting(b *outbox, i *rmw.Item, err error) {
 	i.Owner.(interface{ end(b *outbox, err error) }).end(b, err)
 }
 
-// end completes the edit's piece of its operation and releases its buffers.
 func (e *edit) end(b *outbox, err error) {
 	e.op.pieceDone(b, err)
 	e.release()
 }
 
 func (e *edit) release() {
-	if e.image != nil {
-		e.image.Release()
-		e.image = nil
-	}
-	if e.buf != nil {
-		e.buf.Release()
-		e.buf = nil
+	releaseBuffer(e.image)
+	releaseBuffer(e.buf)
+	e.image, e.buf = nil, nil
+}
+
+// releaseBuffer releases buf unless it is nil.
+func releaseBuffer(buf *slab.Buffer) {
+	if buf != nil {
+		buf.Release()
 	}
 }

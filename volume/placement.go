@@ -20,7 +20,7 @@ const (
 // that prevented the placement.
 type placedFunc func(b *outbox, g *group, err error)
 
-// placing holds the callbacks that wait for the metadata service to place a group.
+// placing holds the callbacks that wait for the metadata service to choose a new group's nodes.
 type placing struct {
 	waiting []placedFunc
 }
@@ -54,9 +54,7 @@ func (t *groupTable) init(all []metadata.PGConfig) error {
 }
 
 // Size returns the volume's current size.
-func (v *Volume) Size() block.ByteCount { return v.groups.volumeSize() }
-
-func (t *groupTable) volumeSize() block.ByteCount { return block.ByteCount(t.size.Load()) }
+func (v *Volume) Size() block.ByteCount { return block.ByteCount(v.groups.size.Load()) }
 
 func (t *groupTable) each(f func(g *group)) {
 	groups := *t.slots.Load()
@@ -92,8 +90,8 @@ func (t *groupTable) writable(i block.PGIndex) *group {
 	return nil
 }
 
-// ifPlacing queues f if group i is being placed. f then runs after the placement and after all
-// earlier callbacks. Otherwise ifPlacing returns the group, or nil if it does not exist.
+// ifPlacing queues f if the metadata service is choosing nodes for group i. f then runs after that, and
+// after all earlier callbacks. Otherwise ifPlacing returns the group, or nil if it does not exist.
 func (t *groupTable) ifPlacing(i block.PGIndex, f placedFunc) (g *group, waits bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,8 +102,8 @@ func (t *groupTable) ifPlacing(i block.PGIndex, f placedFunc) (g *group, waits b
 	return t.get(i), false
 }
 
-// place starts to place group i for its first write, and calls f when that is done. If the group
-// already exists, place returns it and does not call f.
+// place asks the metadata service to choose nodes for group i, for its first write, and calls f when
+// that is done. If the group already exists, place returns it and does not call f.
 func (t *groupTable) place(i block.PGIndex, f placedFunc) *group {
 	if g, waits := t.ifPlacing(i, f); waits || g != nil {
 		return g
@@ -128,7 +126,7 @@ func (t *groupTable) place(i block.PGIndex, f placedFunc) *group {
 	return g
 }
 
-// placeGroup retries until the group is placed or the I/O timeout expires.
+// placeGroup asks the metadata service for a new group's nodes, and retries until the I/O timeout.
 func (t *groupTable) placeGroup(i block.PGIndex) {
 	began := t.now()
 	for {
@@ -219,7 +217,7 @@ func (t *groupTable) cancelPlacing() (waiting []placedFunc) {
 
 // grow extends the volume and its group table to a larger size.
 func (t *groupTable) grow(size block.ByteCount) {
-	if size <= t.volumeSize() {
+	if uint64(size) <= t.size.Load() {
 		return
 	}
 	t.mu.Lock()

@@ -21,9 +21,9 @@ type group struct {
 	v          *Volume
 	index      block.PGIndex
 	placedIn   block.VolumeEpoch
-	openedAt   openTime
+	openedAt   pg.Time
 	membership atomic.Pointer[membership] // written only under mu
-	readCount  atomic.Uint32              // counts the reads that chose a member
+	readCount  atomic.Uint32              // reads so far; see rotateEvery
 	ringActive atomic.Bool                // records are kept in memory; see updateRingActiveLocked
 	// draining is true until the changes that were queued while the group was being created have
 	// been issued. See endPlacing.
@@ -61,7 +61,7 @@ var records = sync.Pool{New: func() any { return new(record) }}
 // newGroup returns a group for the given configuration. The group is not yet attached to its links
 // or opened.
 func newGroup(v *Volume, cfg metadata.PGConfig) (*group, error) {
-	g := &group{v: v, index: cfg.Index, placedIn: cfg.Born, openedAt: openTime(v.now())}
+	g := &group{v: v, index: cfg.Index, placedIn: cfg.Born, openedAt: v.now()}
 	r, err := newMembership(v.cfg.Pool, v.info.Quorum, &quorum.Config{}, cfg)
 	if err != nil {
 		return nil, block.Wrap(block.KindOf(err), err, "volume %s, group %v", v.info.Name, cfg.Index)
@@ -77,7 +77,7 @@ func newGroup(v *Volume, cfg metadata.PGConfig) (*group, error) {
 	return g, nil
 }
 
-// attach subscribes the group to its links and tells the machine which of them are up.
+// attach connects the group to the daemons of its segments, and tells the machine which links are up.
 func (g *group) attach(b *outbox) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -169,7 +169,7 @@ func (g *group) stepLocked(b *outbox, in pg.Input) {
 	g.applyEffects(b, g.mu.machine.Step(g.v.now(), in))
 }
 
-// applyEffects performs the effects of a step.
+// applyEffects does what the state machine asked for in a step: it sends messages and answers writes.
 func (g *group) applyEffects(b *outbox, fx *pg.Effects) {
 	if fx.Fenced != 0 {
 		g.v.end(g.v.fencedBy(fx.Fenced))
@@ -236,7 +236,7 @@ func (g *group) timeoutErrorLocked() error {
 		g.v.info.Name, g.index, s.Write, len(s.Members), g.v.ioTimeout())
 }
 
-// wantTickLocked registers the group with the volume's ticker if it has time-driven work.
+// wantTickLocked registers the group with the volume's ticker if it has timeouts or retries to check.
 func (g *group) wantTickLocked() {
 	if !g.mu.ticking && (len(g.mu.reads) > 0 || g.mu.rmw.Busy() || g.mu.machine.NeedsTick()) {
 		g.mu.ticking = true
@@ -252,9 +252,7 @@ func (g *group) freeLocked(owner any) {
 		return // the machine's own EPOCH_OPEN
 	}
 	g.mu.timedOut.drop(r)
-	if r.buf != nil {
-		r.buf.Release()
-	}
+	releaseBuffer(r.buf)
 	sums := r.Sums[:0]
 	*r = record{}
 	r.Sums = sums
@@ -270,7 +268,6 @@ func (g *group) identity(s block.SegmentID) wire.Identity {
 	}
 }
 
-// sendLocked queues one message on its member's link.
 func (g *group) sendLocked(b *outbox, s *pg.Send) {
 	r := g.membership.Load()
 	id := g.identity(r.members[s.Member].ID)
@@ -286,7 +283,6 @@ type framer struct {
 	pieces      []batchwriter.Piece
 }
 
-// queue puts one message on its member's link.
 func (f *framer) queue(r *membership, tag wire.Tag, id *wire.Identity, s *pg.Send) {
 	pieces, head := f.pieces[:0], f.head[:0]
 	switch s.Kind {
@@ -353,16 +349,15 @@ func (g *group) updateRingActiveLocked() {
 	if keeps {
 		g.v.activeRings.Add(1)
 		g.v.ticker.wake()
-		g.v.tap.wake()
+		g.v.tap.Wake()
 	} else {
 		g.v.activeRings.Add(-1)
 	}
 }
 
-// limitRings divides ringAllowance among the groups that keep recent records in memory, and makes
-// them free the records beyond their share. A member that lacks those records catches up from a
-// peer (R8). A group that starts to keep records between two calls uses the limit that it was last
-// given.
+// limitRings divides the volume's memory allowance among the groups that keep recent records for
+// lagging copies, and makes them free the records beyond their share. A copy that lacks those records
+// catches up from a peer (R8). Between two calls, each group uses the limit that it was last given.
 func (v *Volume) limitRings(b *outbox) {
 	keeping, held := block.ByteCount(v.activeRings.Load()), block.ByteCount(0)
 	defer func() { v.setRingBytes(held) }()
@@ -387,8 +382,8 @@ func (v *Volume) limitRings(b *outbox) {
 	})
 }
 
-// ringAllowance returns how much the volume's rings may hold: what the other volumes leave of
-// maxPoolRingBytes, but at least an equal share.
+// ringAllowance returns how many bytes of recent records the volume may keep in memory: what the other
+// volumes leave of maxPoolRingBytes, but at least an equal share.
 func (v *Volume) ringAllowance() block.ByteCount {
 	p := v.cfg.Pool
 	others := block.ByteCount(p.ringBytes.Load()) - v.ringBytes
@@ -396,7 +391,8 @@ func (v *Volume) ringAllowance() block.ByteCount {
 	return min(maxRingBytes, max(share, maxPoolRingBytes-min(others, maxPoolRingBytes)))
 }
 
-// setRingBytes updates the pool's sums with what the volume's rings hold.
+// setRingBytes records in the gateway's totals that the volume keeps n bytes of recent records in
+// memory.
 func (v *Volume) setRingBytes(n block.ByteCount) {
 	v.cfg.Pool.ringBytes.Add(int64(n) - int64(v.ringBytes))
 	v.cfg.Pool.ringVolumes.Add(int64(min(n, 1)) - int64(min(v.ringBytes, 1)))

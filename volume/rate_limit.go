@@ -17,11 +17,11 @@ import (
 const limitBurst = 30
 
 const (
-	// liftDuration is how long limits are lifted when a client's device is about to grow (A8).
+	// liftDuration is how long rate limits are suspended when a client's device is about to grow (A8).
 	liftDuration = 3 * time.Second
-	// liftsPerSize bounds how often the limits are lifted for one size of the volume, so that a
-	// client cannot escape its limits by asking again and again. A device asks twice, or up to
-	// eight times behind a large backlog.
+	// liftsPerSize bounds how often the rate limits are suspended for one size of the volume, so that a
+	// client cannot escape them by asking repeatedly. A resize asks twice, or up to eight times behind
+	// a large backlog.
 	liftsPerSize = 16
 )
 
@@ -142,8 +142,7 @@ func (h *Handle) Limit(n block.ByteCount, w Waiter) bool {
 			err = errDisconnected
 		}
 		if err != nil {
-			h.b.notify(w, err)
-			h.b.run()
+			h.reject(w, err)
 			return false
 		}
 	}

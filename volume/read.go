@@ -58,8 +58,7 @@ func (r *readReq) pieceDone(b *outbox, err error) {
 func (h *Handle) Read(off block.Offset, data *slab.Buffer, w Waiter) {
 	n := block.ByteCount(data.Len())
 	if err := h.v.check(off, n); err != nil {
-		h.b.notify(w, err)
-		h.b.run()
+		h.reject(w, err)
 		return
 	}
 	req := &readReq{waiter: w}
@@ -87,14 +86,12 @@ func (h *Handle) Read(off block.Offset, data *slab.Buffer, w Waiter) {
 	req.pieceDone(&h.b, nil)
 }
 
-// readPart reads the blocks that cover a range into a separate buffer.
 func (h *Handle) readPart(req *readReq, p *partRead, off block.Offset, to []byte) {
 	p.skip, p.to = int(off%block.Size), to
 	p.blocks = slab.Get((p.skip + len(to) + block.Size - 1) / block.Size * block.Size)
 	h.readBlocks(req, off-block.Offset(p.skip), p.blocks.Bytes())
 }
 
-// readBlocks reads whole blocks.
 func (h *Handle) readBlocks(req *readReq, off block.Offset, to []byte) {
 	h.v.info.Geometry.Split(off, block.ByteCount(len(to)), func(p block.Piece) {
 		h.readPiece(req, p, to[:p.Length])
@@ -187,8 +184,7 @@ func (h *Handle) Map(off block.Offset, n block.ByteCount, set func([]Extent), w 
 // be copied from the backup.
 func (h *Handle) mapLocal(off block.Offset, n block.ByteCount, set func([]Extent), w Waiter) {
 	if err := h.v.check(off, n); err != nil {
-		h.b.notify(w, err)
-		h.b.run()
+		h.reject(w, err)
 		return
 	}
 	i, start := h.v.info.Geometry.Locate(off)

@@ -21,14 +21,15 @@ const (
 	hedgeCheckInterval = 2 * time.Millisecond
 	// minHedgeDelay is the minimum delay before a read is hedged.
 	minHedgeDelay = time.Millisecond
-	// hedgeShare limits hedged reads to one in hedgeShare (5%).
+	// hedgeShare limits hedging (repeating a late read on another copy) to one read in 20.
 	hedgeShare = 20
 	// hedgeBurst is how many hedged reads may be sent in a burst, from unused budget.
 	hedgeBurst = 64
 	// rehedgeDelay is the delay before a read may be hedged again. A daemon that has outstanding
 	// requests and has not replied for this long is considered unresponsive.
 	rehedgeDelay = time.Second
-	// maxWatchStep caps the time that one check adds to Pool.watchTime.
+	// maxWatchStep caps the time that one check for late reads adds to Pool.watchTime, so that a pause
+	// of the gateway does not count as silence of the daemons.
 	maxWatchStep = 2 * hedgeCheckInterval
 )
 
@@ -39,7 +40,7 @@ type slot struct {
 	gen     uint32
 }
 
-// replyHandler waits for the reply to a READ, MAP or MEND.
+// replyHandler waits for the reply to a READ, a MAP (allocation map) or a MEND (block repair).
 type replyHandler interface {
 	// claim acquires the exclusive right to deliver a reply, and returns false if another reply
 	// already has that right. unclaim releases the right after a bad reply.
@@ -67,7 +68,7 @@ type readConn struct {
 	ewma, p95 atomic.Int64
 	inFlight  atomic.Int64
 	// lastProgress is when the daemon last replied, or was sent a request while it had none
-	// outstanding. It is measured on Pool.watchTime.
+	// outstanding. It is a reading of Pool.watchTime, which excludes pauses of the gateway.
 	lastProgress atomic.Int64
 
 	mu struct {
@@ -98,7 +99,6 @@ func (c *readConn) silence() time.Duration {
 // unresponsive reports whether the daemon has not replied to its outstanding requests for a while.
 func (c *readConn) unresponsive() bool { return c.silence() >= rehedgeDelay }
 
-// up reports whether the read connection is up.
 func (c *readConn) up() bool { return c.out.Load() != nil }
 
 // submit queues a request. encode builds the frame for the tag that it is given. submit returns
@@ -109,12 +109,9 @@ func (c *readConn) submit(to replyHandler, encode func(tag wire.Tag) []batchwrit
 		return false
 	}
 	tag := c.reserve(to)
-	if w.QueueAll(encode(tag)) != nil {
-		_, ok := c.take(tag)
-		return !ok // if failAll took the slot first, it calls failed
-	}
-	if c.out.Load() != w {
-		// The connection closed in the meantime, possibly before failAll could see our slot.
+	if w.QueueAll(encode(tag)) != nil || c.out.Load() != w {
+		// The connection has closed, possibly before failAll could see our slot. If failAll took the slot
+		// first, it calls failed.
 		_, ok := c.take(tag)
 		return !ok
 	}
@@ -246,7 +243,7 @@ func (c *readConn) handleData(b *outbox, h wire.Header, meta []byte, d *wire.Dat
 		return r.Skip(h.PayloadLen)
 	}
 	if !sl.handler.claim() {
-		c.measureMean(c.l.pool.now() - sl.sent) // or a daemon that loses to every hedge would never seem slow
+		c.measureMean(c.l.pool.now() - sl.sent) // or a daemon that another copy always beats would never seem slow
 		err := r.Skip(h.PayloadLen)
 		if err == nil {
 			sl.handler.skipped(b, c.l)
@@ -277,8 +274,8 @@ func (c *readConn) measure(took time.Duration) {
 	}
 }
 
-// hedge periodically checks the outstanding reads and hedges the late ones (R15). One goroutine
-// serves all links. It sleeps while there are no reads.
+// hedge periodically checks the outstanding reads, and repeats the late ones on another copy (R15). One
+// goroutine serves all links. It sleeps while there are no reads.
 func (p *Pool) hedge() {
 	p.hedgeIdle.sleep(p.ctx.Done(), p.reading)
 	timer := p.cfg.Clock.NewTimer(hedgeCheckInterval)
@@ -337,8 +334,8 @@ func (c *readConn) appendOverdue(out []replyHandler) []replyHandler {
 	return out
 }
 
-// hedgeBudget allows one hedged read per hedgeShare reads (R15). It accumulates credit for up to
-// hedgeBurst of them.
+// hedgeBudget allows one read in hedgeShare to be repeated on another copy because it is late (R15). It
+// accumulates credit for up to hedgeBurst of them.
 type hedgeBudget struct{ tokens atomic.Int64 }
 
 func (h *hedgeBudget) earn() {

@@ -36,7 +36,7 @@ type readOp struct {
 	// claimed is set once a reply is being consumed. It stays set after the op has finished, so
 	// that replies to other attempts are discarded. A retry uses a new op.
 	claimed    atomic.Bool
-	badBlocks  []block.Index       // blocks that had a valid checksum but wrong contents; guarded by the claim
+	badBlocks  []block.Index       // blocks with a valid checksum but wrong contents; used only while claimed is set
 	cipherMeta *[]block.CipherMeta // receives the data's nonces and tags, if not nil
 
 	mu struct {
@@ -88,12 +88,10 @@ func (o *readOp) beginLocked(b *outbox) {
 	o.send(b)
 }
 
-// retry returns a fresh op for retrying the same read.
 func (o *readOp) retry() *readOp {
 	return &readOp{g: o.g, owner: o.owner, block: o.block, count: o.count, dst: o.dst, runs: o.runs, cipherMeta: o.cipherMeta, point: o.point, began: o.began}
 }
 
-// retryReadsLocked retries the reads that are queued in the group.
 func (g *group) retryReadsLocked(b *outbox) {
 	waiting := g.mu.reads
 	g.mu.reads = nil
@@ -141,8 +139,8 @@ func (o *readOp) encodeLocked(m quorum.Member, home bool, tag wire.Tag) []batchw
 	return o.mu.frame[:]
 }
 
-// parkLocked gives up on this read point, because no member that can serve it has answered. The
-// read is queued in the group and retried later.
+// parkLocked ends this attempt, because no copy that has the read's LSN has answered. The read is
+// queued in the group and retried later, at a new LSN.
 func (o *readOp) parkLocked() {
 	err := o.mu.err
 	if err == nil {
@@ -230,8 +228,8 @@ func (o *readOp) deliver(b *outbox, d *wire.Data, repair *readRepair) {
 	repair.release()
 }
 
-// finish releases the read point and reports whether the data may be returned. That requires a
-// valid read lease (R14). Without one, finish retries the read.
+// finish ends the read in the state machine and reports whether the data may be returned. That requires
+// a valid read lease (R14). Without one, finish retries the read.
 func (o *readOp) finish(b *outbox) bool {
 	g := o.g
 	g.mu.Lock()

@@ -1,6 +1,8 @@
 package volume
 
 import (
+	"slices"
+
 	"github.com/sextantdisk/sextant/internal/batchwriter"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
@@ -29,8 +31,8 @@ func (o *readOp) newRepair(d *wire.Data, data []byte) *readRepair {
 	if damaged == 0 || len(data) == 0 {
 		return nil
 	}
-	c := &readRepair{o: o, damaged: damaged, runs: append([]wire.Run(nil), d.Runs...),
-		sums: append([]block.Sum(nil), d.Sums...), cipherMeta: append([]block.CipherMeta(nil), d.Seals...), data: slab.Get(len(data))}
+	c := &readRepair{o: o, damaged: damaged, runs: slices.Clone(d.Runs), sums: slices.Clone(d.Sums), cipherMeta: slices.Clone(d.Seals),
+		data: slab.Get(len(data))}
 	copy(c.data.Bytes(), data)
 	return c
 }
@@ -41,7 +43,6 @@ func (r *readRepair) release() {
 	}
 }
 
-// send sends the data to the members that need repair.
 func (r *readRepair) send(b *outbox) {
 	if r == nil {
 		return

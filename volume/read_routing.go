@@ -16,9 +16,9 @@ import (
 // p99.
 const rotateEvery = 256
 
-// orderForReads returns the members in the order in which a gateway in zone prefers to read from
-// them (R31). The first is the group's home. The members in that zone come before all others, and
-// the group's index decides among equals, so that different groups have different homes.
+// orderForReads returns the members in the order in which a gateway in zone prefers to read from them
+// (R31). The first, the group's home, gets most reads. Members in that zone come first, and the group's
+// index decides among equals, so that different groups have different homes.
 func (ms *membership) orderForReads(zone block.Zone) []quorum.Member {
 	var near, far, rest []quorum.Member
 	for i, l := range ms.links {
@@ -39,10 +39,10 @@ func (ms *membership) orderForReads(zone block.Zone) []quorum.Member {
 	return slices.Concat(rotated(near), rotated(far), rest)
 }
 
-// chooseLocked picks one of the candidates that have not been tried: the first in the group's order
-// that is expected to be at most twice as slow as the fastest (R31). That keeps hot data in one
-// daemon's page cache instead of spreading it over six, and lets that daemon's disk see reads in
-// client order. home reports whether m was chosen as the group's home.
+// chooseLocked picks the copy to read from, among those not yet tried: the first in the group's order
+// of preference that is expected to be at most twice as slow as the fastest (R31). That keeps hot data
+// in one daemon's page cache, and lets its disk see reads in client order. home reports whether m is
+// the first in that order.
 func (o *readOp) chooseLocked() (m quorum.Member, home, ok bool) {
 	var costs [quorum.MaxMembers]time.Duration
 	var up quorum.Votes
@@ -72,7 +72,7 @@ func (c *readConn) cost(n block.Count) time.Duration {
 	latency, ahead := time.Duration(c.ewma.Load()), c.inFlight.Load()
 	if ahead > 0 {
 		// A daemon that has stopped replying yields no samples, so its silence counts instead. The
-		// last step of the watch may have begun before the last reply.
+		// silence may be overstated by one interval of the check that measures it.
 		latency = max(latency, c.silence()-maxWatchStep)
 	}
 	if n < wire.LongRead {
@@ -81,9 +81,9 @@ func (c *readConn) cost(n block.Count) time.Duration {
 	return latency * time.Duration(1+ahead)
 }
 
-// measureMean updates the smoothed mean latency. A mean that is far too high falls faster, because a
-// daemon that seems slow gets only the reads that are sent by rotation, and a home would otherwise
-// stay unused for a long time after one stall.
+// measureMean updates the smoothed mean latency. A mean that is far too high falls faster: a daemon
+// that seems slow gets few reads (see rotateEvery), so one stall would otherwise leave it unused for
+// long.
 func (c *readConn) measureMean(took time.Duration) {
 	mean, weight := c.ewma.Load(), int64(8)
 	if int64(took) < mean/4 {

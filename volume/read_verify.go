@@ -12,16 +12,14 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// An authentication tag proves that a block was once written at its location. It does not prove
-// that the block is the latest version, and zeroes have no tag. So a volume with --verify-reads
-// trusts no single copy. It asks a copy in another zone for the same blocks as of the same LSN,
-// without their payload. If the two differ, a third zone decides, and the copy that is outvoted
-// counts as damaged (E10). If all copies are in one zone, nodes take the place of zones. A group
-// with a single copy has to trust it.
+// An authentication tag does not prove that a block is the latest version, and zeroes have no tag. So
+// with --verify-reads, a copy in another zone must confirm each reply, without sending the payload. If
+// the two differ, a third zone decides, and the outvoted copy counts as damaged (E10). If all copies
+// are in one zone, nodes take the place of zones. A group with a single copy has to trust it.
 
 // readVerifier verifies the reply to a read against other copies.
 type readVerifier struct {
-	o       *readOp // keeps its read point and its claim until verification ends
+	o       *readOp // stays in progress, and ignores other replies, until verification ends
 	l       *link   // the link that delivered the reply
 	d       wire.Data
 	repair  *readRepair
@@ -37,7 +35,6 @@ type readVerifier struct {
 	}
 }
 
-// nodeReply is one node's reply.
 type nodeReply struct {
 	node block.NodeID
 	at   block.Index // the first block in which it differs from the reply being verified
@@ -101,7 +98,7 @@ func (v *readVerifier) encode(m quorum.Member, tag wire.Tag) []batchwriter.Piece
 	return []batchwriter.Piece{{Head: r.Append(nil, typ, tag)}}
 }
 
-// reject rejects the reply, so that the read continues with another copy.
+// reject discards the reply that could not be confirmed, so that the read continues with another copy.
 func (v *readVerifier) reject(b *outbox, err error) {
 	v.repair.release()
 	v.o.unclaim()
@@ -145,19 +142,15 @@ func (v *readVerifier) data(b *outbox, l *link, typ wire.Type, d *wire.Data, _ *
 }
 
 func (v *readVerifier) failed(b *outbox, _ *link, _ error, _ *wire.Refuse) {
-	v.replyLost()
+	v.mu.Lock()
+	v.mu.waiting--
+	v.mu.Unlock()
 	if !v.claimed.Load() {
 		v.send(b)
 	}
 }
 
 func (v *readVerifier) skipped(b *outbox, l *link) { v.failed(b, l, nil, nil) }
-
-func (v *readVerifier) replyLost() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.mu.waiting--
-}
 
 // overdue asks another copy if the daemon is unresponsive. If the volume is closed or fenced, it
 // fails the read.

@@ -10,16 +10,12 @@ import (
 	"github.com/sextantdisk/sextant/volume/pg"
 )
 
-// A group's membership can change while writes continue (R23 to R27, R29). Each lease renewal
-// reports which groups are changing, and a group's tick reports when its state machine has shown
-// that the next step is safe. For each such group, the gateway fetches the configuration under this
-// volume's epoch (R3) and passes it to the machine. It then proposes the safe steps to the metadata
-// service: marking the new members as hydrated (they have all the data), and dropping the old
-// quorum set (R26). Every step can be repeated, and the next gateway continues the change if this
-// gateway dies.
-//
-// The gateway does not fetch all groups when the volume's version changes, because every node
-// restart changes that version.
+// A group's membership can change while writes continue (R23 to R27, R29). When a lease renewal reports
+// a change, the gateway fetches the group's configuration under its own epoch (R3) and passes it to the
+// state machine. Once the machine has shown a step to be safe, the gateway proposes it to the metadata
+// service: first that the new copies have all the data, then that the old quorum set is dropped (R26).
+// Every step can be repeated, so the next gateway can continue the change. The volume's version is not
+// used to detect changes, because every node restart changes it too.
 
 // reconfigurer drives the membership changes of a volume's groups.
 type reconfigurer struct {
@@ -43,7 +39,7 @@ func (r *reconfigurer) inProgress() (out []metadata.PGMembership) {
 	return out
 }
 
-// enqueue queues groups for run.
+// enqueue queues groups whose membership change run should advance.
 func (r *reconfigurer) enqueue(groups []metadata.PGMembership) {
 	if len(groups) == 0 {
 		return
@@ -56,10 +52,7 @@ func (r *reconfigurer) enqueue(groups []metadata.PGMembership) {
 		r.mu.known[m.PG] = max(r.mu.known[m.PG], m.Membership)
 	}
 	r.mu.Unlock()
-	select {
-	case r.ready <- struct{}{}:
-	default:
-	}
+	signal(r.ready)
 }
 
 // enqueueChangeLocked queues the group for run as soon as the next step of its membership change is
@@ -70,7 +63,6 @@ func (g *group) enqueueChangeLocked() {
 	}
 }
 
-// run advances the queued changes, one group at a time.
 func (r *reconfigurer) run() {
 	for {
 		select {
@@ -90,7 +82,7 @@ func (r *reconfigurer) run() {
 	}
 }
 
-// advance takes the next steps of one group's change.
+// advance takes the steps of one group's membership change that are safe now.
 func (r *reconfigurer) advance(known metadata.PGMembership) error {
 	g := r.groups.get(known.PG)
 	if g == nil || r.ended() != nil {
@@ -140,7 +132,6 @@ func (r *reconfigurer) refetch(g *group) {
 	r.enqueue([]metadata.PGMembership{{PG: g.index, Membership: g.membership.Load().cfg.Membership + 1}})
 }
 
-// change returns the progress of the group's membership change.
 func (g *group) change() pg.Change {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -154,17 +145,14 @@ func (g *group) changeRef() metadata.ChangeRef {
 	return metadata.ChangeRef{Volume: g.v.info.ID, Epoch: g.v.epoch, PG: g.index, Membership: g.membership.Load().cfg.Membership}
 }
 
-// A new group may be placed on nodes that this gateway cannot reach. As long as the group has never
-// been opened it holds no data, and can simply be placed again (L6). The writes that wait for it
-// stay in its machine.
-
 // placeAgainService is the optional part of Metadata that places a group again.
 type placeAgainService interface {
 	PlaceAgain(ctx context.Context, r metadata.ChangeRef) (metadata.PGConfig, error)
 }
 
-// placeAgain requests other nodes for the new groups that the metadata leader reports as misplaced
-// (on unreachable nodes). It skips a group that has already been sent a record.
+// placeAgain requests other nodes for the new groups that were placed on nodes that this gateway cannot
+// reach (L6). That is possible only until a group is sent its first record, because it holds no data
+// until then. The writes that wait for it stay in its machine.
 func (r *reconfigurer) placeAgain(groups []metadata.PGMembership) {
 	service, ok := r.cfg.Metadata.(placeAgainService)
 	if !ok {
@@ -178,8 +166,9 @@ func (r *reconfigurer) placeAgain(groups []metadata.PGMembership) {
 	}
 }
 
-// abandonPlacement stops the group from opening if it is still at m's membership epoch. It reports
-// whether this call stopped it.
+// abandonPlacement stops a new group from opening on its current nodes, so that it can be given others.
+// It reports whether this call stopped it, which requires the group to be still at m's membership
+// epoch.
 func (g *group) abandonPlacement(m metadata.PGMembership) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -30,7 +30,6 @@ const (
 // work. Tests lower it.
 var reencryptIdleRatio pg.Time = 9
 
-// reencryptor re-encrypts the old data of a volume.
 type reencryptor struct {
 	*Volume
 	enc *encryptor
@@ -119,7 +118,7 @@ func (r *reencryptor) pass(key block.KeyNumber, from block.ByteCount) (found boo
 	return found, note(r.Size())
 }
 
-// reencryptRange re-encrypts the old blocks in a range, and then pauses.
+// reencryptRange re-encrypts the blocks in a range that have an old key, and then pauses.
 func (r *reencryptor) reencryptRange(g *group, first block.Index, n block.Count) (old bool, err error) {
 	for r.lowOnSpace.Load() && r.ctx.Err() == nil {
 		r.sleep(reencryptRetry)
@@ -203,11 +202,8 @@ func (w *rewriteOp) recordLocked(b *outbox, at, n int) {
 	})
 }
 
-// end completes the operation and releases its buffer.
 func (w *rewriteOp) end(b *outbox, err error) {
 	w.op.pieceDone(b, err)
-	if w.buf != nil {
-		w.buf.Release()
-		w.buf = nil
-	}
+	releaseBuffer(w.buf)
+	w.buf = nil
 }

@@ -13,8 +13,8 @@ const (
 	// repairIdleTime is how long the volume must be quiet before the worker exits.
 	repairPollInterval = 500 * time.Millisecond
 	repairIdleTime     = 5 * time.Second
-	// fenceStall is how long Fence waits for the next group to open. It exceeds openReportInterval,
-	// so that the groups that cannot be opened are reported before Fence gives up.
+	// fenceStall is how long Fence waits for the next group to open. It exceeds openReportInterval, so
+	// that the metadata service learns which groups cannot be opened before Fence gives up.
 	fenceStall = 15 * time.Second
 )
 

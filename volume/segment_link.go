@@ -54,7 +54,7 @@ type link struct {
 	out atomic.Pointer[recordConn]
 	// unreachable is true if the last attempt to dial the record connection failed.
 	unreachable atomic.Bool
-	// fetches counts the reads from the record connection, as a measure of progress.
+	// fetches counts the socket reads on the record connection, which show that the daemon answers.
 	fetches atomic.Uint64
 	// routes is indexed by the lower half of the tag. Free slots are nil. The slice is only
 	// appended to, so a copy of it stays valid.
@@ -111,7 +111,7 @@ func (l *link) attach(g *group, m quorum.Member) wire.Tag {
 	return tag
 }
 
-// detach releases a tag.
+// detach removes the route that attach created, so that late replies with its tag are dropped.
 func (l *link) detach(tag wire.Tag) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -147,15 +147,10 @@ func (l *link) allRoutes(yield func(*route) bool) {
 // queue queues a frame for flush to send. If the connection is down, the frame is dropped. Its
 // group finds out through a Down input.
 func (l *link) queue(pieces []batchwriter.Piece) {
-	w := l.out.Load()
-	if w == nil {
-		releaseAll(pieces)
+	if w := l.out.Load(); w != nil {
+		_ = w.QueueAll(pieces) // the reader sees any error too
 		return
 	}
-	_ = w.QueueAll(pieces) // the reader sees any error too
-}
-
-func releaseAll(pieces []batchwriter.Piece) {
 	for i := range pieces {
 		if pieces[i].Owner != nil {
 			pieces[i].Owner.Release()
@@ -261,7 +256,7 @@ func (l *link) wanted() <-chan struct{} {
 	return wanted
 }
 
-// wantLocked wakes the goroutines that wait on wanted.
+// wantLocked wakes the goroutines that wait for a group to use the link before they redial.
 func (l *link) wantLocked() {
 	if l.mu.wanted != nil {
 		close(l.mu.wanted)
@@ -275,7 +270,6 @@ func (l *link) address() string {
 	return l.mu.address
 }
 
-// dial opens a connection to the daemon for the given purpose.
 func (l *link) dial(ctx context.Context, purpose wire.Purpose) (net.Conn, *wire.Reader, error) {
 	call := wireclient.Call{
 		Cluster: l.pool.cfg.Cluster, Node: l.node, Disk: l.disk, Address: l.address(), Purpose: purpose,

@@ -22,7 +22,7 @@ import (
 // a hung process indefinitely, and retransmits for many minutes, with growing pauses, when
 // packets are dropped. So each connection has a progress deadline (L4).
 
-// deadline applies a flow.Watch to one connection.
+// deadline detects that one connection has stopped answering. flow.Watch decides what to do about it.
 type deadline struct {
 	socket *net.TCPConn
 

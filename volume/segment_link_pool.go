@@ -3,6 +3,8 @@ package volume
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,14 +37,14 @@ type Pool struct {
 
 	deadlineIdle idleWait // for watchLinks
 	hedgeIdle    idleWait // for hedge
-	// watchTime is the total time that hedge has spent watching outstanding reads. It excludes time
-	// during which the gateway got no CPU, so that such time does not make a daemon look
-	// unresponsive.
+	// watchTime is a clock that runs only while reads are outstanding and the gateway gets CPU time, so
+	// that a pause of the gateway does not make a daemon look unresponsive. Pool.hedge advances it.
 	watchTime atomic.Int64
 
 	asked atomic.Pointer[[]block.NodeID] // nodes that the metadata service cannot hear from; see reachability
 
-	// ringBytes is what the rings of all volumes hold, and ringVolumes is how many volumes hold any.
+	// ringBytes is the memory that all volumes use for recent records, and ringVolumes is how many use
+	// any.
 	ringBytes, ringVolumes atomic.Int64
 
 	ackTasks sync.WaitGroup // the goroutines of mu.ackReaders, which outlive those of the links
@@ -88,11 +90,7 @@ func (p *Pool) link(d Daemon) *link {
 func (p *Pool) all() []*link {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	links := make([]*link, 0, len(p.mu.links))
-	for _, l := range p.mu.links {
-		links = append(links, l)
-	}
-	return links
+	return slices.AppendSeq(make([]*link, 0, len(p.mu.links)), maps.Values(p.mu.links))
 }
 
 // Close closes all links. All volumes must be closed first.
@@ -118,10 +116,15 @@ func newIdleWait() idleWait { return idleWait{wakeup: make(chan struct{}, 1)} }
 // wake wakes the sleeper. Call it after creating work.
 func (w *idleWait) wake() {
 	if w.asleep.Load() && w.asleep.CompareAndSwap(true, false) {
-		select {
-		case w.wakeup <- struct{}{}:
-		default: // an earlier sleeper returned without consuming its signal
-		}
+		signal(w.wakeup)
+	}
+}
+
+// signal wakes the receiver of c, a channel of capacity 1, unless a wake-up is already pending.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }
 

@@ -14,7 +14,7 @@ const (
 	tickSlow = 100 * time.Millisecond
 )
 
-// ticker tracks the groups that have time-driven work.
+// ticker tracks the groups that have timeouts or retries to check.
 type ticker struct {
 	idleWait
 	mu struct {

@@ -1,18 +1,17 @@
 package volume
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/volume/pg"
 )
 
-// This file handles unplaced groups, which have no segments yet. They read as zeroes, and zeroing
-// them completes immediately, without contacting any segment (B4). If a gateway is cut off, and its
-// successor creates and writes such a group, only the metadata service can tell the old gateway. So
-// a gateway treats a group as empty only for a lease period after the service has confirmed its
-// epoch (R14, protocol §2.4). The successor acknowledges no write in a group while a gateway that
-// does not know the group may still hold such a lease (quorum.EmptyWaits).
+// A group that was never written has no segments, and reads as zeroes (B4). If a gateway is cut off and
+// its successor creates and writes such a group, no segment can tell the old gateway. So a gateway
+// treats a group as empty only while the metadata service has recently confirmed its epoch, and the
+// successor waits for that lease to expire (protocol §2.4, quorum.EmptyWaits).
 
 // leaseWaiter is an operation that waits for the next lease renewal to confirm that this gateway
 // still owns the volume.
@@ -55,8 +54,7 @@ func (w *leaseWaiters) wait(b *outbox, f func(b *outbox, err error)) {
 	}
 }
 
-// resume resumes the operations that waited for a confirmation. The caller must have recorded the
-// confirmation.
+// resume resumes the operations that waited for a lease renewal. Call it after the renewal is recorded.
 func (w *leaseWaiters) resume() {
 	if !w.emptyKnown() {
 		return // the confirmation expired in transit
@@ -78,16 +76,13 @@ func (w *leaseWaiters) fail(b *outbox, waited pg.Time, err error) {
 	awake := w.pauses.runningSince(now)
 	var late []leaseWaiter
 	w.mu.Lock()
-	keep := w.mu.unsure[:0]
-	for _, u := range w.mu.unsure {
-		if now-max(u.since, awake) >= waited {
+	w.mu.unsure = slices.DeleteFunc(w.mu.unsure, func(u leaseWaiter) bool {
+		expired := now-max(u.since, awake) >= waited
+		if expired {
 			late = append(late, u)
-			continue
 		}
-		keep = append(keep, u)
-	}
-	clear(w.mu.unsure[len(keep):])
-	w.mu.unsure = keep
+		return expired
+	})
 	w.mu.Unlock()
 	for _, u := range late {
 		u.f(b, err)

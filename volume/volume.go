@@ -31,7 +31,6 @@ type Metadata interface {
 	NoteAttached(ctx context.Context, volume block.VolumeID, epoch block.VolumeEpoch, number metadata.NoteNumber, all []metadata.Attachment) error
 }
 
-// Defaults and limits.
 const (
 	// DefaultIOTimeout is the default I/O timeout: how long requests wait for a quorum (B5).
 	DefaultIOTimeout = 60 * time.Second
@@ -75,9 +74,9 @@ type Config struct {
 
 // Volume is an open volume. This gateway is its only writer until the volume is closed or fenced.
 type Volume struct {
-	writerSession            // its epoch and lease, and whether it has shut down
-	groups        groupTable // its groups
-	clients       clientSet  // its clients
+	writerSession // its epoch and lease, and whether it has shut down
+	groups        groupTable
+	clients       clientSet
 	leaseWaiters  leaseWaiters
 	opener        groupOpener
 	reconfigurer  reconfigurer
@@ -87,20 +86,20 @@ type Volume struct {
 	timedOut    timedOutWrites
 	encryptor   *encryptor      // nil if the volume is not encrypted
 	activeRings atomic.Int64    // groups that keep recent records in memory
-	ringBytes   block.ByteCount // what they held at the last limitRings; used only by tickLoop
+	ringBytes   block.ByteCount // their size at the last limitRings; used only by tickLoop
 	hedgeBudget hedgeBudget
 	ticker      ticker
 	counters    Counters
 	source      *origin                // the restore point it copies from; nil if it had all its data when opened
 	origin      atomic.Pointer[origin] // like source, but set to nil once all data is copied
-	lowOnSpace  atomic.Bool            // see metadata.LeaseReply
+	lowOnSpace  atomic.Bool            // the disks are nearly full, so background copying pauses
 	tap         *Tap                   // nil if there is no backup
 	backup      Backup
 }
 
 // newVolume returns a volume without groups. It starts no goroutines.
 func newVolume(cfg Config, info metadata.Volume, clean bool) *Volume {
-	v := &Volume{writerSession: writerSession{cfg: cfg, info: info, epoch: info.Epoch, clean: clean, jobs: newJobQueue()}}
+	v := &Volume{writerSession: writerSession{cfg: cfg, info: info, epoch: info.Epoch, clean: clean, jobs: jobQueue{ready: make(chan struct{}, 1)}}}
 	v.log = cfg.Logger.With("volume", info.Name, "epoch", uint32(v.epoch))
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	v.onEnd = v.notifyEnded
@@ -156,7 +155,7 @@ func Open(ctx context.Context, nameOrID string, cfg Config) (*Volume, error) {
 		v.knownUntil = v.emptyUntil - opened.FormerFor
 	}
 	if usesOrigin {
-		v.source = newOrigin(v, cfg.Origin(&v.info, keys))
+		v.source = &origin{v: v, reader: cfg.Origin(&v.info, keys), touched: make(chan unit, maxTouched), filled: make(chan struct{})}
 		v.origin.Store(v.source)
 	}
 	v.clients.unattended.Store(cfg.Unattended)

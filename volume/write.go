@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"encoding/binary"
 	"sync"
 	"sync/atomic"
@@ -35,13 +36,11 @@ func (v *Volume) newWriteOp(w Waiter, bytes block.ByteCount) *writeOp {
 	return o
 }
 
-// pieceDone marks a piece as done. After the last piece, the client is notified.
+// pieceDone records the result of one part of the request. After the last part, the client is notified.
 func (o *writeOp) pieceDone(b *outbox, err error) {
 	if err != nil {
 		o.mu.Lock()
-		if o.mu.err == nil {
-			o.mu.err = err
-		}
+		o.mu.err = cmp.Or(o.mu.err, err)
 		o.mu.Unlock()
 	}
 	if o.left.Add(-1) > 0 {
@@ -155,11 +154,10 @@ func isZero(p []byte) bool {
 	return true
 }
 
-// A change may wait before it gets an LSN: for admission, for its group to be placed or opened, or
-// for a read-modify-write of the same block. If its client disconnects in the meantime, the change
-// must not take effect, because the client may have reconnected and written the same blocks again
-// (D12). So a change that has waited checks the connection. Other changes skip the check, which
-// costs a system call.
+// A change may wait before it gets an LSN: for admission, for its group to be placed or opened, or for
+// a read-modify-write. If its client disconnects meanwhile, it must not take effect, because the client
+// may have reconnected and written the same blocks again (D12). Only a change that has waited checks
+// the connection, because that costs a system call.
 
 // errDisconnected fails a change whose client has disconnected. No client ever receives it.
 var errDisconnected = block.Errorf(block.Closed, "the request was dropped because its client disconnected while it waited")
@@ -209,13 +207,10 @@ func (s *groupTimeouts) drop(r *record) {
 	}
 }
 
-// shouldFailFast reports whether a new write, whose I/O timeout is hold, should fail immediately.
-// It should in two cases:
-//   - This group has writes that timed out and still have not committed.
-//   - This group has no connected write quorum, and other groups already hold too many timed-out
-//     bytes (R10: memory stays bounded).
-//
-// A write with a longer I/O timeout than the timed-out writes had is still allowed to wait.
+// shouldFailFast reports whether a new write, whose I/O timeout is hold, should fail immediately. It
+// should if this group has timed-out writes that still have not committed, or if it has no connected
+// write quorum while the volume already holds too many timed-out bytes (R10). A write with a longer I/O
+// timeout than those writes had may still wait.
 func (s *groupTimeouts) shouldFailFast(hold time.Duration, r *membership) bool {
 	if int64(hold) > s.all.timeout.Load() {
 		return false

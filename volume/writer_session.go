@@ -21,9 +21,9 @@ type writerSession struct {
 	info  metadata.Volume // as of opening; for the current size, see groupTable
 	epoch block.VolumeEpoch
 	clean bool
-	// emptyUntil is the time until which a former gateway may still read a group that is created
-	// now as never written. knownUntil is the corresponding time for groups that were created
-	// before the previous epoch began, or by the gateway that held that epoch. See unallocated_protection_groups.go.
+	// emptyUntil is the time until which a former gateway may still return zeroes for a group that is
+	// created now. knownUntil is the corresponding time for groups that were created before the
+	// previous epoch began, or by the gateway that held that epoch (quorum.EmptyWaits).
 	emptyUntil, knownUntil pg.Time
 	log                    *slog.Logger
 
@@ -68,7 +68,7 @@ func (s *writerSession) Info() metadata.Volume { return s.info }
 // Epoch returns the epoch under which this gateway writes.
 func (s *writerSession) Epoch() block.VolumeEpoch { return s.epoch }
 
-// ended is the same as Ended.
+// ended returns why the volume was closed or fenced, or nil while it is in service.
 func (s *writerSession) ended() error {
 	if p := s.endErr.Load(); p != nil {
 		return *p
@@ -121,7 +121,7 @@ func (s *writerSession) ioTimeout() time.Duration {
 	return max(s.cfg.Hold, time.Duration(s.pauses.clientTimeout.Load()))
 }
 
-// expect sets the time by which the lease goroutine is due to run again.
+// expect sets the time by which the lease goroutine must run again, or else the gateway was paused.
 func (d *pauseDetector) expect(now, due pg.Time) {
 	d.runningSince(now)
 	d.due.Store(int64(due))
@@ -152,8 +152,6 @@ type jobQueue struct {
 	}
 }
 
-func newJobQueue() jobQueue { return jobQueue{ready: make(chan struct{}, 1)} }
-
 // add runs job on the volume's job goroutine, which then flushes the links and notifies the waiters
 // that job put in the outbox. It may be called with any lock held.
 func (q *jobQueue) add(job func(b *outbox)) {
@@ -171,10 +169,7 @@ func (q *jobQueue) add(job func(b *outbox)) {
 		}()
 		return
 	}
-	select {
-	case q.ready <- struct{}{}:
-	default:
-	}
+	signal(q.ready)
 }
 
 // run runs the jobs queued by add, until the volume is closed and no job is left.

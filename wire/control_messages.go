@@ -86,12 +86,7 @@ func (m *Ping) Append(b []byte, tag Tag) []byte {
 }
 
 // Decode reads the meta part of a frame. Error kind: Invalid.
-func (m *Ping) Decode(meta []byte) error {
-	d := decoder{b: meta}
-	m.Identity.decode(&d)
-	m.Progress.decode(&d)
-	return d.end()
-}
+func (m *Ping) Decode(meta []byte) error { return (*Join)(m).Decode(meta) }
 
 // Ack reports a segment's durable position (rules R6, I9). It is the reply to JOIN, WRITE, PING and
 // MEND. The segment also sends one unprompted when a catch-up advances its SCL.

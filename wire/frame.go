@@ -30,7 +30,7 @@ const (
 	// MaxMeta limits the meta part. It fits MaxRecords record descriptors, the checksums for
 	// MaxPayload, and a message.
 	MaxMeta = 64 << 10
-	// MaxPayload bounds the block data of one frame.
+	// MaxPayload limits the block data of one frame.
 	MaxPayload = 1 << 20
 	// MaxRecords bounds the records of one WRITE or RECORDS frame.
 	MaxRecords = 512
@@ -176,7 +176,6 @@ func ParseHeader(b []byte) (Header, error) {
 	return h, nil
 }
 
-// errNotAFrame returns an error that describes input which is not a Sextant frame.
 func errNotAFrame(b []byte) error {
 	if b[0] == 0x16 && b[1] == 3 { // a TLS handshake of any version
 		return block.Errorf(block.Invalid, "the other end uses TLS, but this one does not: start this daemon with --certs, or the other with --cluster-tls accept")

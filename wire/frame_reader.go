@@ -79,8 +79,10 @@ func (r *Reader) Whole() (h Header, meta []byte, whole bool, err error) {
 // Next returns the connection's errors, io.EOF between frames, or an error of kind Invalid, Version
 // or Corrupt, after which the stream is unusable.
 func (r *Reader) Next() (Header, []byte, error) {
-	if err := r.buffer(HeaderSize); err != nil {
-		return Header{}, nil, err
+	for r.to-r.from < HeaderSize {
+		if err := r.Fetch(); err != nil {
+			return Header{}, nil, err
+		}
 	}
 	h, err := ParseHeader(r.buf[r.from:][:HeaderSize])
 	if err != nil {
@@ -96,17 +98,6 @@ func (r *Reader) Next() (Header, []byte, error) {
 	}
 	r.long = h.PayloadLen >= longPayload
 	return h, r.meta, h.CheckMeta(r.meta)
-}
-
-// buffer reads until n bytes are buffered. n is at most HeaderSize. It returns io.EOF only if the
-// buffer is empty.
-func (r *Reader) buffer(n int) error {
-	for r.to-r.from < n {
-		if err := r.Fetch(); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // readMore reads once into the buffer. within says whether the read is inside a frame or between two

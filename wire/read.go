@@ -65,16 +65,7 @@ func (m *Read) Append(b []byte, typ Type, tag Tag) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.At))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Count))
-	flags := uint32(0)
-	if m.Home {
-		flags |= readHome
-	}
-	if m.Mending {
-		flags |= readMending
-	}
-	if m.Bare {
-		flags |= readBare
-	}
+	flags := uint32(flag(m.Home)*readHome | flag(m.Mending)*readMending | flag(m.Bare)*readBare)
 	if m.Since == 0 {
 		return finish(binary.LittleEndian.AppendUint32(b, flags), start, 0)
 	}
@@ -170,7 +161,6 @@ func (m *Data) Decode(meta []byte, typ Type, payloadLen int) error {
 	return m.decode(&decoder{b: meta}, typ, payloadLen)
 }
 
-// decode reads the rest of d.
 func (m *Data) decode(d *decoder, typ Type, payloadLen int) error {
 	runs, sums := int(d.u16()), int(d.u16())
 	if runs == 0 || runs > MaxMapRuns || 8*runs+4*sums > len(d.b) {

@@ -75,11 +75,7 @@ func (d *decoder) take(n int) []byte {
 	return p
 }
 
-func (d *decoder) bytes(dst []byte) {
-	if p := d.take(len(dst)); p != nil {
-		copy(dst, p)
-	}
-}
+func (d *decoder) bytes(dst []byte) { copy(dst, d.take(len(dst))) }
 
 func (d *decoder) u8() uint8 {
 	if p := d.take(1); p != nil {
@@ -137,9 +133,7 @@ func (d *decoder) end() error {
 const maxText = 1024
 
 func appendText(b []byte, s string) []byte {
-	if len(s) > maxText {
-		s = s[:maxText]
-	}
+	s = s[:min(len(s), maxText)]
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(s)))
 	return append(b, s...)
 }

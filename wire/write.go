@@ -102,8 +102,8 @@ func Room(n, meta, payload int, r *Record) bool {
 		payload+len(r.Payload) <= MaxPayload
 }
 
-// Mend carries good data for blocks that are damaged in the segment (rules B3, S2). The segment
-// accepts a block only if its damaged version was current at the read point (L8).
+// Mend repairs blocks that are damaged in the segment, with good data from another copy (B3, S2). The
+// segment accepts a block only if its damaged version was the current one at LSN At (L8).
 //
 //	 0 64  identity
 //	64  4  block

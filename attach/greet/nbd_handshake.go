@@ -85,7 +85,7 @@ func (a Address) connect(ctx, greetCtx context.Context) (ctxConn, error) {
 	return c, nil
 }
 
-// connectWithTimeout calls connect with the timeout greetingTimeout, for callers that go on to send options.
+// connectWithTimeout connects and waits at most greetingTimeout for the server's greeting.
 func (a Address) connectWithTimeout(ctx context.Context) (ctxConn, error) {
 	greetCtx, cancel := context.WithTimeout(ctx, greetingTimeout)
 	defer cancel()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -99,7 +100,6 @@ func (d *Driver) subscribe() error {
 // are dropped if the channel is full.
 func (d *Driver) Dead() <-chan Index { return d.dead }
 
-// receive receives the driver's notifications until Close.
 func (d *Driver) receive() {
 	for {
 		messages, _, err := d.events.Receive()
@@ -217,30 +217,30 @@ func (d *Driver) Expire(i Index, backend string, timeout time.Duration) error {
 }
 
 func (d *Driver) reconfigure(i Index, backend string, add func(*netlink.AttributeEncoder)) error {
+	return d.execute(cmdReconfigure, "reconfiguring", i, func(a *netlink.AttributeEncoder) {
+		a.String(attrBackend, backend)
+		add(a)
+	})
+}
+
+// Disconnect disconnects a device, which fails its waiting requests.
+func (d *Driver) Disconnect(i Index) error {
+	return d.execute(cmdDisconnect, "disconnecting", i, func(*netlink.AttributeEncoder) {})
+}
+
+// execute sends a command for device i, with the attributes that add encodes. doing names it in
+// errors.
+func (d *Driver) execute(command uint8, doing string, i Index, add func(*netlink.AttributeEncoder)) error {
 	data, err := encodeAttrs(func(a *netlink.AttributeEncoder) {
 		a.Uint32(attrIndex, uint32(i))
-		a.String(attrBackend, backend)
 		add(a)
 	})
 	if err != nil {
 		return err
 	}
-	return d.execute(cmdReconfigure, data, "reconfiguring network block device %d", i)
-}
-
-// Disconnect disconnects a device, which fails its waiting requests.
-func (d *Driver) Disconnect(i Index) error {
-	data, err := encodeAttrs(func(a *netlink.AttributeEncoder) { a.Uint32(attrIndex, uint32(i)) })
-	if err != nil {
-		return err
-	}
-	return d.execute(cmdDisconnect, data, "disconnecting network block device %d", i)
-}
-
-func (d *Driver) execute(command uint8, data []byte, what string, args ...any) error {
-	_, err := d.conn.Execute(genetlink.Message{Header: genetlink.Header{Command: command, Version: d.family.Version}, Data: data},
+	_, err = d.conn.Execute(genetlink.Message{Header: genetlink.Header{Command: command, Version: d.family.Version}, Data: data},
 		d.family.ID, netlink.Request|netlink.Acknowledge)
-	return kernelError(err, what, args...)
+	return kernelError(err, "%s network block device %d", doing, i)
 }
 
 func encodeAttrs(add func(*netlink.AttributeEncoder)) ([]byte, error) {
@@ -303,17 +303,13 @@ var minKernel = [2]int{5, 14}
 // be parsed passes. Error kind: Version.
 func checkKernel(release string) error {
 	var v [2]int
-	if n, _ := fmt.Sscanf(release, "%d.%d", &v[0], &v[1]); n < len(v) {
-		return nil
-	}
-	if v[0] > minKernel[0] || v[0] == minKernel[0] && v[1] >= minKernel[1] {
+	if n, _ := fmt.Sscanf(release, "%d.%d", &v[0], &v[1]); n < len(v) || slices.Compare(v[:], minKernel[:]) >= 0 {
 		return nil
 	}
 	return block.Errorf(block.Version, "kernel %d.%d cannot reconnect a device after its gateway restarts: %d.%d or newer is needed",
 		v[0], v[1], minKernel[0], minKernel[1])
 }
 
-// kernelRelease returns the release of the running kernel.
 func kernelRelease() string {
 	var u unix.Utsname
 	if unix.Uname(&u) != nil {

@@ -65,16 +65,14 @@ func (b *batch) addBody(p []byte) {
 	}
 }
 
-// addClaim arranges for o to be released once everything added so far has been sent. If o's message
-// has no body, a later head may still extend the last piece. In that case o is released slightly
-// later, when that head has been sent.
+// addClaim arranges for o to be released once everything added so far has been sent. If o's message has
+// no body, the next message's head may share its last piece, and o is then released after that head.
 func (b *batch) addClaim(o Releaser) {
 	if o != nil {
 		b.claims = append(b.claims, claim{owner: o, end: len(b.pieces)})
 	}
 }
 
-// empty reports whether all pieces have been sent.
 func (b *batch) empty() bool { return b.next == len(b.pieces) }
 
 // advance marks the next n bytes as sent, and releases the owners whose bytes are now all sent.

@@ -78,7 +78,6 @@ func (s *socket) write(b *batch, fn func(uintptr) bool) (int, error) {
 	return s.n, nil
 }
 
-// load fills iov with the next pieces of b.
 func (s *socket) load(b *batch) {
 	s.iov = s.iov[:0]
 	for _, p := range b.pieces[b.next:] {

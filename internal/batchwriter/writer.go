@@ -201,22 +201,16 @@ func (w *Writer) sent(n int) (finished bool) {
 	}
 	w.out.reset()
 	w.mu.Lock()
-	if err := w.mu.err; err != nil { // closed concurrently; Close drops pending
+	defer w.mu.Unlock()
+	if w.mu.err != nil || w.mu.pending.empty() { // err: closed concurrently; Close drops pending
 		w.restLocked()
-		w.mu.Unlock()
-		return true
-	}
-	if w.mu.pending.empty() {
-		w.restLocked()
-		w.mu.Unlock()
 		return true
 	}
 	w.takeLocked()
-	w.mu.Unlock()
 	return false
 }
 
-// restLocked gives up the right to write.
+// restLocked marks the Writer as idle, so that the next Flush may write, and wakes Drain and Close.
 func (w *Writer) restLocked() {
 	w.mu.writing = false
 	w.mu.idle.Broadcast()
@@ -252,19 +246,15 @@ func (w *Writer) fail(err error) {
 func (w *Writer) run() {
 	defer close(w.done)
 	for range w.wake {
-		w.sendAll()
-	}
-}
-
-func (w *Writer) sendAll() {
-	for {
-		n, err := w.sink.send(&w.out)
-		if err != nil {
-			w.fail(err)
-			return
-		}
-		if w.sent(n) {
-			return
+		for {
+			n, err := w.sink.send(&w.out)
+			if err != nil {
+				w.fail(err)
+				break
+			}
+			if w.sent(n) {
+				break
+			}
 		}
 	}
 }

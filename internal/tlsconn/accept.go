@@ -10,8 +10,8 @@ import (
 	"github.com/sextantdisk/sextant/internal/certs"
 )
 
-// AcceptBlocking calls p.Take, and limits concurrent handshakes with slots. It is for callers that use
-// ordinary blocking reads and writes on the connection.
+// AcceptBlocking authenticates the accepted socket c (see certs.Peers.Take), and limits concurrent
+// handshakes with slots. It is for callers that use ordinary blocking reads and writes.
 func AcceptBlocking(p *certs.Peers, c net.Conn, slots HandshakeSlots) (net.Conn, certs.Name, error) {
 	if p == nil {
 		return c, certs.Name{}, nil

@@ -45,8 +45,8 @@ func Client(ctx context.Context, socket net.Conn, cfg *tls.Config) (*Conn, error
 	return i.finishHandshake(c), err
 }
 
-// Accept calls p.Take for the accepted socket c. It returns a *Conn if the peer uses TLS, and c
-// otherwise.
+// Accept authenticates the accepted socket c (see certs.Peers.Take). It returns a *Conn if the peer
+// uses TLS, and c otherwise.
 func Accept(p *certs.Peers, c net.Conn, slots HandshakeSlots) (net.Conn, certs.Name, error) {
 	if p == nil {
 		return c, certs.Name{}, nil
@@ -57,7 +57,7 @@ func Accept(p *certs.Peers, c net.Conn, slots HandshakeSlots) (net.Conn, certs.N
 	return i.result(s), peer, err
 }
 
-// Dial calls p.Call for the dialed socket c. It returns a *Conn if p uses TLS, and c otherwise.
+// Dial secures the dialed socket c (see certs.Peers.Call). It returns a *Conn if p uses TLS, or else c.
 func Dial(ctx context.Context, p *certs.Peers, c net.Conn, want certs.Name) (net.Conn, error) {
 	if !p.Secret() {
 		return c, nil

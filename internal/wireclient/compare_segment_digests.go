@@ -177,7 +177,6 @@ func closeAll(links []*Conn) {
 	}
 }
 
-// forEachCopy calls do for all copies concurrently, and waits for the calls to return.
 func forEachCopy(copies []Copy, do func(i int, c *Copy)) {
 	var all sync.WaitGroup
 	for i := range copies {

@@ -45,7 +45,15 @@ func Connect(ctx context.Context, to Peer, ident wire.Identity, sender string, c
 		return nil, err
 	}
 	ident.Segment = to.Segment
-	return &Conn{Ident: ident, nc: nc, r: r, clock: c, level: welcome.Level, stop: context.AfterFunc(ctx, func() { nc.Close() })}, nil
+	p := NewConn(ctx, nc, r, ident, c)
+	p.level = welcome.Level
+	return p, nil
+}
+
+// NewConn wraps a connection that Call.Dial has returned, and closes it when ctx ends. The Conn
+// sends only requests that every release supports.
+func NewConn(ctx context.Context, nc net.Conn, r *wire.Reader, ident wire.Identity, c clock.Clock) *Conn {
+	return &Conn{Ident: ident, nc: nc, r: r, clock: c, stop: context.AfterFunc(ctx, func() { nc.Close() })}
 }
 
 // Close closes the connection.
@@ -85,8 +93,15 @@ func (p *Conn) Receive(t wire.Type) (h wire.Header, meta []byte, buf *slab.Buffe
 	return h, meta, buf, nil
 }
 
-// receiveMeta returns the metadata of the next reply, which must be of type t. The reply is expected to
-// have no payload.
+// Exchange sends a request and receives its reply, which must be of type t. See Receive.
+func (p *Conn) Exchange(frame []byte, t wire.Type) (meta []byte, buf *slab.Buffer, err error) {
+	if err = p.Send(frame); err == nil {
+		_, meta, buf, err = p.Receive(t)
+	}
+	return meta, buf, err
+}
+
+// receiveMeta returns the meta part of the next reply, which must be of type t, and drops any payload.
 func (p *Conn) receiveMeta(t wire.Type) ([]byte, error) {
 	_, meta, buf, err := p.Receive(t)
 	if buf != nil {
@@ -108,11 +123,10 @@ func (p *Conn) Place() wire.Place {
 	return wire.Place{Volume: p.Ident.Volume, PG: p.Ident.PG, Segment: p.Ident.Segment}
 }
 
-// Quote makes later requests carry the peer's membership epoch, if that is higher than ours. Our
-// segment lacks the current epoch while it is dropped from its group (R29), or until a gateway has
-// told it of a change. Adopting the epoch is safe, because fetching data from a peer commits nothing.
-// It is enough that both segments have promised the same volume epoch (R20): a gateway counts quorums
-// by its own configuration.
+// Quote makes later requests carry the peer's membership epoch, if that is higher than ours, so that
+// the peer does not refuse them. Ours is behind while our segment is dropped from its group (R29), or
+// until a gateway tells it of a change. This is safe because fetching data commits nothing: it is
+// enough that both segments have accepted the same volume epoch (R20).
 func (p *Conn) Quote(s *wire.Stand) { p.Ident.Member = max(p.Ident.Member, s.Member) }
 
 // Stands receives the reply to a STANDING request for n segments.

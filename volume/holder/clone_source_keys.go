@@ -10,11 +10,9 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// A volume that was restored or cloned from an encrypted volume reads the data that it has not
-// copied yet from that volume's backup, its origin. The backup uses the source volume's data keys,
-// which are wrapped for the key holders at the time of the backup. The new volume's record
-// therefore stores those keys too, encrypted with its own newest data key. Any key holder of the
-// new volume can then read the origin, even after the holders have changed (K19).
+// A restored or cloned volume reads the data that it has not copied yet from the backup of its source
+// (its origin), which is encrypted with the source's data keys. So the new volume's record stores those
+// keys too, encrypted with its own newest data key, for any of its key holders to use (K19).
 
 // originVersion is the first byte of the plaintext. It is followed, for each volume, by the count
 // of its keys (1 byte) and its key set.

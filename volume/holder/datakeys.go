@@ -30,7 +30,6 @@ const (
 	maxSecret = 2 << 10
 )
 
-// newKey generates a random data key.
 func newKey(number block.KeyNumber) block.DataKey {
 	var b [block.DataKeyBytes]byte
 	rand.Read(b[:]) // never fails (crypto/rand)

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/vfs"
 )
 
 // MakeFile generates a private key in a new file that only its owner can read. It returns the
@@ -35,22 +36,13 @@ func MakeFile(path string) (recipient string, err error) {
 		return "", block.Wrap(block.Unavailable, err, "generating a key")
 	}
 	_, err = fmt.Fprintf(f, "# created: %s\n# public key: %s\n%s\n", time.Now().Format(time.RFC3339), recipient, key)
-	if err = errors.Join(err, f.Sync(), f.Close(), syncDir(filepath.Dir(path))); err != nil {
+	if err = errors.Join(err, f.Sync(), f.Close(), vfs.OS().SyncDir(filepath.Dir(path))); err != nil {
 		_ = os.Remove(path) // best effort; err is the error to report
 		return "", block.Wrap(block.Unavailable, err, "writing %s", path)
 	}
 	return recipient, nil
 }
 
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
-// maxFileBytes limits the size of a key file.
 const maxFileBytes = 64 << 10
 
 // readSecret reads a file that holds a secret, and refuses one that other users can access. A path

@@ -22,7 +22,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// vaultTimeout bounds one request.
 const vaultTimeout = 10 * time.Second
 
 // vault is a key in Vault's "transit" secrets engine. Vault does the wrapping, and the key never
@@ -61,7 +60,6 @@ func (v vault) Unwrap(ctx context.Context, wrapped []byte) ([]byte, error) {
 	return secret, nil
 }
 
-// vaultReply is the body of a response from Vault.
 type vaultReply struct {
 	Data   vaultData
 	Errors []string
@@ -232,7 +230,7 @@ func (r *TokenRenewer) Renew(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// renewToken returns how long the token is valid afterwards, or 0 if it never expires.
+// renewToken renews the Vault token and returns how long it is then valid, or 0 if it never expires.
 func renewToken(ctx context.Context) (time.Duration, error) {
 	const subject = "the Vault token"
 	found, err := vaultRequest(ctx, subject, http.MethodGet, nil, "auth/token/lookup-self")

@@ -15,7 +15,6 @@ import (
 )
 
 const (
-	// commandTimeout bounds how long a program may take.
 	commandTimeout = 30 * time.Second
 	// pipeTimeout is how long other processes may keep the program's output open after it exits.
 	pipeTimeout = time.Second
@@ -70,7 +69,6 @@ func (c command) run(ctx context.Context, what string, in []byte) ([]byte, error
 	return out.buf.Bytes(), nil
 }
 
-// limitedBuffer is a buffer with a size limit.
 type limitedBuffer struct {
 	buf                bytes.Buffer // not embedded, because its ReadFrom would bypass the limit
 	limit              int

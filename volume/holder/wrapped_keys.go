@@ -15,6 +15,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -32,14 +33,11 @@ func Create(ctx context.Context, volume block.VolumeID, holders []Holder) (*meta
 	return k, k.Check()
 }
 
-func numbersOf(keys []block.DataKey) (numbers []block.KeyNumber) {
-	for _, k := range keys {
-		numbers = append(numbers, k.Number)
-	}
-	return numbers
+func numbersOf(keys []block.DataKey) []block.KeyNumber {
+	return sliceutil.Map(keys, func(k block.DataKey) block.KeyNumber { return k.Number })
 }
 
-// add wraps the keys for h and adds it to k under the next holder number.
+// add wraps the newest data key for h, and lists h in the key record k under the next holder number.
 func add(ctx context.Context, volume block.VolumeID, k *metadata.Keys, keys []block.DataKey, h Holder) error {
 	name, number := h.Names()[0], 1
 	for _, other := range k.Holders {

@@ -6,22 +6,14 @@ import (
 	"github.com/sextantdisk/sextant/volume/quorum"
 )
 
-// A segment reports a full disk in every reply, some time before it has to refuse anything. The
-// member then counts as failed for new data, and the others continue without it. It still serves
-// reads, can be fenced, and accepts records without payload, including those that free space.
+// A segment reports a full disk before it has to refuse anything, and is then sent no more data. When
+// the members with room form no write quorum, a new write fails immediately and gets no LSN, unless it
+// overwrites existing data. Records that already have an LSN must still commit, so the full members are
+// then sent data too. Their disks keep a margin for that (protocol §2.9).
 //
-// When the members with room no longer form a write quorum, writes fail immediately, unless they
-// overwrite data whose space garbage collection will reclaim. A rejected write is not added to the
-// group's log, because all later records would have to wait for it, including a TRIM that might
-// free space. Records that are already in the log must still commit. So while the members with room
-// form no write quorum, full members are sent data too. Their disks keep a margin for that
-// (protocol §2.9).
-//
-// A disk that was filled by other programs has no such margin. When so many disks have refused data
-// for NoSpaceTimeout that no write quorum is left, writes fail after NoSpaceTimeout instead of the
-// full I/O timeout.
-//
-// Normal operation resumes with the first replies that report room.
+// A disk that was filled by other programs has no such margin. When so many disks have refused data for
+// NoSpaceTimeout that no write quorum is left, writes fail after that time instead of the full I/O
+// timeout. Normal operation resumes with the first replies that report room.
 
 // votes returns the members for which pass is true.
 func (m *Machine) votes(pass func(*member) bool) quorum.Votes {
@@ -85,7 +77,6 @@ func (m *Machine) lacksSpaceFor(r *Record) bool {
 	return len(r.Payload) > 0 && (!r.Over && !m.HasRoom() || m.starved())
 }
 
-// rejectForSpace rejects r for lack of space.
 func (m *Machine) rejectForSpace(r *Record) {
 	r.Roomless = true
 	m.fail(r)

@@ -56,7 +56,7 @@ func (m *Machine) turn(now Time, i quorum.Member, allowance block.ByteCount) {
 	}
 }
 
-// ping ensures that member i has a request to answer, if it is connected.
+// ping makes sure that member i has a request to answer, so that a dead connection is noticed (L4).
 func (m *Machine) ping(now Time, i quorum.Member) {
 	switch mb := &m.members[i]; {
 	case m.phase == Idle:
@@ -73,7 +73,8 @@ func (m *Machine) stalled(i quorum.Member) bool {
 	return m.cfg.Links != nil && m.members[i].state != Unreachable && m.cfg.Links.Stalled(i)
 }
 
-// commitHistory samples the highest committed LSN over the last CompleteWithin.
+// commitHistory samples the highest committed LSN over time, to find out what was committed
+// CompleteWithin ago and so should have been acknowledged by every member.
 type commitHistory struct {
 	recent []commitSample // oldest first, at most one every sampleInterval
 	due    block.LSN      // was committed at least CompleteWithin ago
@@ -110,9 +111,8 @@ func (h *commitHistory) note(now, awake Time, committed block.LSN) {
 	}
 }
 
-// demote reports a connected member as unreachable if its link is stalled, or as lagging if its
-// acknowledgements are late (L5). It changes only the report: commits and reads do not depend on
-// it.
+// demote changes a connected member's status to unreachable if its link has stopped answering, or to
+// lagging if its acknowledgements are late (L5). Commits and reads do not depend on that status.
 func (m *Machine) demote(i quorum.Member, s *MemberStatus) {
 	switch {
 	case mutant.On(mutant.ConnectedMeansComplete):

@@ -48,8 +48,8 @@ type member struct {
 	// noSpaceSince is the time since which the member has refused data for lack of space without
 	// making progress, or 0.
 	noSpaceSince Time
-	// acked is scl expressed as a byte position, like Record.end. It is a lower bound if the ring
-	// no longer holds the record at that position.
+	// acked is how many bytes of the group's log the member has acknowledged, counted like Record.end.
+	// It is a lower bound if the record at scl is no longer in memory.
 	acked block.ByteCount
 
 	lastAnswered Time      // send time of the newest message that it answered (R14)
@@ -80,8 +80,8 @@ type MemberStatus struct {
 	LagRecords int
 }
 
-// Complete reports whether the copy is complete: it is streaming, undamaged, on a link that is
-// not stalled, and has acknowledged what was committed CompleteWithin ago (L5).
+// Complete reports whether the copy is up to date: it is streaming, undamaged, on a link that answers,
+// and has acknowledged everything that was committed at least CompleteWithin ago (L5).
 func (s MemberStatus) Complete() bool { return s.State == Streaming && !s.Damaged }
 
 // acked handles an Ack from a member: the reply to a Join or a ping, or cumulative progress.

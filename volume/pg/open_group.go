@@ -7,8 +7,8 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// Reads are not served while a group is opening. They would have to use the last LSN that the
-// former gateway acknowledged, and that LSN is unknown.
+// Reads are not served while a group is opening, because the former gateway's last acknowledged LSN is
+// unknown.
 
 // start begins to open the group by fencing all members (protocol §2.5 step 2).
 func (m *Machine) start(now Time) {
@@ -146,10 +146,9 @@ func (m *Machine) opened(now Time) {
 	m.collect(now)
 }
 
-// waitForFormerWriters decides how long to wait until no former writer can serve reads (R14). It
-// waits for any writer whose read lease may still be valid. It also waits for any writer that a
-// fence cannot stop, because that writer treats the group as empty or reads from a segment that has
-// left the group.
+// waitForFormerWriters decides how long to wait until no former gateway can serve reads (R14). That
+// includes one that a fence cannot stop, because it treats the group as never written or reads from a
+// segment that has left the group (protocol §2.4).
 func (m *Machine) waitForFormerWriters(now Time) {
 	m.strictWaitUntil = m.cfg.EmptyUntil
 	if m.recoveryPoint == 0 {
@@ -173,10 +172,9 @@ func (m *Machine) waitForFormerWriters(now Time) {
 	}
 }
 
-// formerLeasesExpired reports whether writes may be answered, because no former writer can still
-// read (R14). The wait for read leases ends early once all members are fenced. A writer that treats
-// the group as empty, or reads from a segment that has left, contacts none of the members, so the
-// wait for such a writer cannot end early.
+// formerLeasesExpired reports whether writes may be answered, because no former gateway can still read
+// (R14). The wait ends early once all members are fenced, except for strictWaitUntil: that is for
+// gateways that would contact none of the members.
 func (m *Machine) formerLeasesExpired(now Time) bool {
 	if now < m.strictWaitUntil || now < m.leaseWaitUntil && !m.cfg.Quorum.All(m.fenced) {
 		return false
@@ -189,7 +187,8 @@ func (m *Machine) formerLeasesExpired(now Time) bool {
 	return true
 }
 
-// answer reports the records in (from, to] as Done or Late.
+// answer lists the committed records in (from, to] in Effects.Done, or in Effects.Late if they had
+// already timed out.
 func (m *Machine) answer(from, to block.LSN) {
 	for k := m.ring.firstAfter(from); k < m.ring.len(); k++ {
 		r := m.ring.at(k)

@@ -48,18 +48,12 @@ func (m *Machine) Floor() block.LSN {
 	return m.committed
 }
 
-// BeginRead returns the LSN as of which to serve a read that starts now (R11), if the group is open
-// and the read lease is valid (R14). The caller must call EndRead afterward.
+// BeginRead returns the LSN as of which to serve a read that starts now (R11). The caller must call
+// EndRead afterward.
 //
-// Either of two events grants the lease:
-//   - A read quorum of each set has answered a message under our epoch.
-//   - The metadata service has confirmed our epoch, in reply to a request whose send time is in
-//     confirmed, so no successor had started before that time. This does not involve the segments,
-//     so reads continue as long as one complete segment is up (B5).
-//
-// Reads also wait while a former writer's lease may be valid. The recovered data may be newer than
-// what that writer still serves, and a client that has seen the new data must not then read the old
-// data through that writer (protocol §2.4).
+// The group must be open, any former writer's read lease must have expired, and this writer must have
+// one (R14, protocol §2.4). It gets the lease from a read quorum of each set, or from the metadata
+// service: confirmed is the send time of the last request whose reply confirmed our epoch.
 //
 // If ok is false, the caller waits for Effects.Readable or for a newer confirmation. fx holds pings
 // that renew the lease, which the caller must carry out like the effects of a step.
@@ -89,7 +83,7 @@ func (m *Machine) BeginReadSince(began, now, confirmed Time) (at block.LSN, fx *
 	return 0, &m.fx, false
 }
 
-// EndRead ends a read at the given read point.
+// EndRead ends a read that BeginRead allowed at LSN at, so that older block versions can be discarded.
 func (m *Machine) EndRead(at block.LSN) { m.reads.remove(at) }
 
 // MayReturn reports whether the result of a read may be returned to the client. The lease must

@@ -110,8 +110,8 @@ func (m *Machine) noteInstalled(i quorum.Member, a *wire.Ack) {
 	}
 	m.installed = m.installed.Add(i)
 	if m.syncPoint == 0 && m.phase == Open && q.OldSettled(m.installed) {
-		// The commit point is normally at or below the sync point. It can be higher if a damaged
-		// disk has lost records that it had acknowledged.
+		// A damaged disk may have lost records that it had acknowledged, so the highest committed LSN
+		// can be above what the members report.
 		m.syncPoint = max(q.SyncPoint(m.installed, m.sclOf), m.committed)
 	}
 }

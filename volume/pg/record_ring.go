@@ -41,7 +41,6 @@ func (m *Machine) SetRingLimit(n block.ByteCount) { m.ring.limit = n }
 // RingBytes returns the size of the records that the machine keeps in memory.
 func (m *Machine) RingBytes() block.ByteCount { return m.ring.bytes }
 
-// notOpen reports whether the group is not open yet.
 func (m *Machine) notOpen() bool { return m.phase < Open }
 
 // ring holds this epoch's recent records in memory, in LSN order: committed records that some

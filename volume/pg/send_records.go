@@ -53,8 +53,8 @@ func (m *Machine) resync(now Time, i quorum.Member, a *wire.Ack, joined bool) {
 		return
 	}
 	k, links := m.ring.linksTo(mb.scl, m.tail)
-	// A member whose log continues past the recovery point with a former writer's records may still
-	// have the recovery point itself, so offer it our EPOCH_OPEN. If it lacks that record's
+	// A member whose log has a former writer's records beyond the LSN from which we continue may still
+	// have that LSN itself, so offer it our first record, EPOCH_OPEN. If it lacks that record's
 	// predecessor, its replies report Gap from then on and it catches up.
 	mayLink := joined && !a.Gap && mb.scl > m.recoveryPoint && mb.scl.Epoch() < m.cfg.Epoch &&
 		m.ring.len() > 0 && m.ring.at(0).LSN == m.openLSN
@@ -136,12 +136,11 @@ func (m *Machine) stream(now Time, i quorum.Member) {
 	}
 }
 
-// streamUpTo sends member i its unsent records, within its send window (B6), until it has sent
-// allowance bytes (L1). EPOCH_OPEN is sent even if the allowance is used up. It returns the bytes
-// sent.
+// streamUpTo sends member i its unsent records, up to SendWindow unacknowledged bytes (B6), until it
+// has sent allowance bytes (L1). EPOCH_OPEN is exempt from the allowance. It returns the bytes sent.
 //
-// If the member's next record is no longer in memory, the member becomes lagging. This applies even
-// if the ring is empty. Otherwise the gap would go unnoticed until the next write.
+// If the member's next record is no longer in memory, the member becomes lagging. This applies even if
+// the ring is empty. Otherwise the gap would go unnoticed until the next write.
 func (m *Machine) streamUpTo(now Time, i quorum.Member, allowance block.ByteCount) (sent block.ByteCount) {
 	mb := &m.members[i]
 	k := m.ring.firstAfter(mb.sent)

@@ -145,8 +145,8 @@ type Machine struct {
 
 	// What is sent to the members.
 	reads readPoints
-	stamp Time // stamp of the last message; stamps strictly increase
-	fx    Effects
+	stamp Time    // stamp of the last message; stamps strictly increase
+	fx    Effects // the result of the current step
 
 	// Opening the group, and membership changes.
 	waiting []*Record // arrived before Open
@@ -179,7 +179,6 @@ func New(cfg Config) *Machine {
 	return m
 }
 
-// newMember returns the initial state of a member.
 func newMember() member {
 	return member{lastAnswered: distantPast, lastSent: distantPast, lastAttempt: distantPast, reason: "no connection"}
 }

@@ -79,12 +79,12 @@ func (m *Machine) failTimedOut() {
 	}
 }
 
-// waited returns how long r has waited, according to the timeoutClock.
+// waited returns how long r has waited for a write quorum, not counting time queued for bandwidth.
 func (m *Machine) waited(r *Record) Time { return m.clock.since(m.now, r.issued) }
 
-// checkStuck detects an opening that cannot finish in this epoch, because no streaming, undamaged
-// member has the recovery point. Choosing another recovery point requires a higher epoch, because a
-// segment may already have our EPOCH_OPEN.
+// checkStuck detects that the group cannot finish opening, because no streaming, undamaged member has
+// the records up to the LSN chosen in recovery. Choosing another LSN requires a higher epoch, because a
+// segment may already have our EPOCH_OPEN record.
 func (m *Machine) checkStuck(now Time) {
 	if m.phase != Opening {
 		return
@@ -115,14 +115,13 @@ type timeoutClock struct {
 	committed block.LSN // the commit point at that tick
 }
 
-// read returns the clock's reading at now.
 func (c *timeoutClock) read(now Time) Time { return now - c.paused }
 
 // since returns how long a record has waited, given the clock's reading when it was issued.
 func (c *timeoutClock) since(now, issued Time) Time { return c.read(now) - max(issued, c.from) }
 
-// noteProgress advances the timeout clock and the commit history. awake is the time since which
-// the gateway has been running without a pause.
+// noteProgress updates the clock that times out writes, and the history that detects late members.
+// awake is the time since which the gateway has been running without a pause.
 func (m *Machine) noteProgress(now, awake Time) {
 	c := &m.clock
 	if m.cfg.Links != nil {

@@ -48,7 +48,7 @@ func (c *Config) Check() error {
 	return nil
 }
 
-// check validates one set of a configuration that has the given count of member numbers.
+// check validates one quorum set of a group whose members are numbered from 0 to numbers-1.
 func (s *Set) check(numbers int) error {
 	if n := len(s.Members); s.Write < 1 || s.Read < 1 || s.Write > n || s.Read > n || s.Write+s.Read <= n || 2*s.Write <= n {
 		return block.Errorf(block.Invalid, "write quorum %d and read quorum %d of %d copies are not safe: W+R > N and 2W > N are needed",
@@ -87,7 +87,6 @@ func (v Votes) Add(m Member) Votes { return v | 1<<m }
 // Has reports whether m is in v.
 func (v Votes) Has(m Member) bool { return v&(1<<m) != 0 }
 
-// in counts the members of a set that are in v.
 func (v Votes) in(set Set) (n int) {
 	for _, m := range set.Members {
 		if v.Has(m) {

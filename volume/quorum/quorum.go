@@ -59,8 +59,8 @@ type Answer struct {
 // acknowledged record (see coversAcked). point is then their highest SCL, and donors are the
 // members that have reached it.
 //
-// The point must be the highest SCL, not the lowest. An acknowledged record is on a write quorum,
-// and a read quorum may share as little as one member with that write quorum (trap T2).
+// The point must be the highest SCL, not the lowest, because a read quorum may share only one member
+// with the write quorum that acknowledged a record (trap T2).
 func (c *Config) Recover(answers []Answer) (point block.LSN, donors Votes, ok bool) {
 	var fenced, data Votes
 	for _, a := range answers {
@@ -123,11 +123,10 @@ func Confirmed(now, sent time.Duration) bool {
 	return now < sent+LeaseTerm || mutant.On(mutant.EmptyReadWithoutLease)
 }
 
-// EmptyWaits returns the time until which a former gateway, unaware that a group exists, may still
-// read the group as zeroes. epoch is the caller's epoch, and born is the epoch in which the group
-// was created. unopened is the time that applies if the group has never been opened. A lease that
-// was confirmed before the caller's epoch began expires by thisOver, and a lease that was confirmed
-// before the previous epoch began expires by lastOver.
+// EmptyWaits returns the time until which a former gateway, unaware that a group exists, may still read
+// it as zeroes. The second result applies if the group has never been opened. epoch is the caller's,
+// and born is the epoch in which the group was created. A lease that was confirmed before the caller's
+// epoch began expires by thisOver, and one confirmed before the previous epoch began by lastOver.
 //
 // A gateway that does not know the group must have opened the volume before the group was created,
 // so its epoch is at most born. If its epoch is lower, its lease was last confirmed before born

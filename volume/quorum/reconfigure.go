@@ -22,7 +22,7 @@ type DecidedSet struct {
 	Write, Read int
 }
 
-// voting reports for each position whether it is in a quorum set. Error kind: Invalid.
+// voting reports for each segment whether it is in a quorum set. Error kind: Invalid.
 func (d *Decided) voting() ([]bool, error) {
 	votes := make([]bool, len(d.Segments))
 	for _, set := range d.Sets {
