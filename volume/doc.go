@@ -42,7 +42,7 @@
 // Lock order: a Backup's lock, Manager.mu, group.mu, readOp.mu, and then one of link.mu (with
 // deadline.mu under it), waitList.mu, readConn.mu, ticker.mu, Pool.mu, ackReader.mu, or the lock of
 // a part of a Volume. attachmentState.mu comes before clientSet.mu, and is held during calls to
-// clients and to the metadata service (attachments.go). No other lock is held across I/O, and no
+// clients and to the metadata service. No other lock is held across I/O, and no
 // lock is held while a Waiter is notified.
 //
 // A Pool runs a goroutine per connection (two per link), another per record connection for its waitList
