@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -110,21 +111,8 @@ func (c *cleaner) step(stop <-chan struct{}) (again time.Duration) {
 // worth cleaning.
 func (c *cleaner) cleanSome(r reclaim.Room, stop <-chan struct{}) bool {
 	owes := c.isBehind(r)
-	return c.mayTry() && (c.salvageOne(stop) || owes && c.cleanOne(r, stop))
-}
-
-// mayTry reports whether cleaning may proceed, or is still backing off from a full disk.
-func (c *cleaner) mayTry() bool {
-	return !c.stuck.Load() || c.store.cfg.Clock.Now().After(c.retryAt)
-}
-
-// noteFull notes that there is no free file to move blocks into. Cleaning resumes when a file is
-// freed, or after cleanRetry.
-func (c *cleaner) noteFull(err error) {
-	c.retryAt = c.store.cfg.Clock.Now().Add(cleanRetry)
-	if !c.stuck.Swap(true) {
-		c.store.cfg.Logger.Warn("garbage collection is waiting for free space", "err", err)
-	}
+	mayTry := !c.stuck.Load() || c.store.cfg.Clock.Now().After(c.retryAt) // back off while the disk is full
+	return mayTry && (c.salvageOne(stop) || owes && c.cleanOne(r, stop))
 }
 
 // updateRoom returns how much room there is, and throttles clients if there is too little.
@@ -235,12 +223,7 @@ func (c *cleaner) hasLiveSegment(f *logFile) bool {
 }
 
 func (c *cleaner) isEmptied(f *logFile) bool {
-	for i := range c.emptied {
-		if c.emptied[i].file == f {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.emptied, func(e emptiedFile) bool { return e.file == f })
 }
 
 // canFree reports whether cleaning can make room.
@@ -288,21 +271,23 @@ func (c *cleaner) choose() (f *logFile, wait bool) {
 func (c *cleaner) cleanOne(r reclaim.Room, stop <-chan struct{}) bool {
 	f, wait := c.choose()
 	if wait && (f == nil || r.Hurry()) {
-		c.requestCheckpoint(r)
+		c.store.ckpt.request()
+		if r.Hurry() {
+			c.store.ckpt.expedite()
+		}
 	}
 	return f != nil && c.empty(f, stop)
 }
 
 // empty moves the live blocks out of f. It returns false if that failed or was interrupted.
 func (c *cleaner) empty(f *logFile, stop <-chan struct{}) bool {
-	s := c.store
 	c.cold.moving = f.moved.Next()
-	v, err := s.cleaner.clean(f, stop)
+	v, err := c.clean(f, stop)
 	switch {
 	case errors.Is(err, errStopped):
 		return false
 	case err != nil:
-		s.cleaner.cleaningFailed(f, err)
+		c.cleaningFailed(f, err)
 		return false
 	}
 	if live := f.live.Load(); live != 0 { // some blocks cannot be moved
@@ -313,21 +298,16 @@ func (c *cleaner) empty(f *logFile, stop <-chan struct{}) bool {
 	return true
 }
 
-// requestCheckpoint requests a checkpoint that covers the files to be cleaned.
-func (c *cleaner) requestCheckpoint(r reclaim.Room) {
-	c.store.ckpt.request()
-	if r.Hurry() {
-		c.store.ckpt.expedite()
-	}
-}
-
 // cleaningFailed handles an error from cleaning f. If the disk is full, cleaning is retried when
 // something has changed.
 func (c *cleaner) cleaningFailed(f *logFile, err error) {
 	kind := block.KindOf(err)
 	switch {
 	case kind == block.NoSpace:
-		c.noteFull(err)
+		c.retryAt = c.store.cfg.Clock.Now().Add(cleanRetry)
+		if !c.stuck.Swap(true) {
+			c.store.cfg.Logger.Warn("garbage collection is waiting for free space", "err", err)
+		}
 	case isTransient(err): // the file will be retried
 		c.store.hot.warnTransient(err)
 	case kind == block.Closed || kind == block.NotFound: // store closing, or segment dropped

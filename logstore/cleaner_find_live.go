@@ -123,21 +123,19 @@ func (s *Store) surveyRecord(v *survey, r format.Logged, at format.Location) {
 	case format.TypeSeal:
 		v.seals = append(v.seals, *d)
 		return
+	case format.TypeDrop:
+		v.drops = append(v.drops, d.Seg)
+		return
 	}
 	g := s.byIndex(d.Seg)
-	if d.Type == format.TypeDrop || g == nil {
-		if d.Type == format.TypeDrop {
-			v.drops = append(v.drops, d.Seg)
-		}
+	if g == nil {
 		return
 	}
 	v.segments[g] = true
 	switch d.Type {
 	case format.TypeConfig:
 		v.configs[g] = true
-	case format.TypeZero, format.TypeTrim, format.TypeEpochOpen:
-		v.tombstones = append(v.tombstones, item{seg: g, d: *d})
-	case format.TypeHydrate:
+	case format.TypeZero, format.TypeTrim, format.TypeEpochOpen, format.TypeHydrate:
 		v.tombstones = append(v.tombstones, item{seg: g, d: *d})
 	case format.TypeCopy:
 		if len(r.Sums) == 0 {

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -124,30 +125,14 @@ func fileSizeFor(capacity block.ByteCount) block.ByteCount {
 
 // withDefaults fills in defaults and validates the settings. Error kind: Invalid.
 func (c Config) withDefaults() (Config, error) {
-	if c.FileSize == 0 {
-		c.FileSize = fileSizeFor(c.Capacity)
-	}
-	if c.MaxBatchBytes == 0 {
-		c.MaxBatchBytes = DefaultBatch
-	}
-	if c.Spares == 0 {
-		c.Spares = DefaultSpares
-	}
-	if c.OpenFiles == 0 {
-		c.OpenFiles = DefaultOpenFiles
-	}
-	if c.footerFrom == 0 {
-		c.footerFrom = footerFrom
-	}
-	if c.Clock == nil {
-		c.Clock = clock.Real()
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
-	if c.Observer == nil {
-		c.Observer = noopObserver{}
-	}
+	c.FileSize = cmp.Or(c.FileSize, fileSizeFor(c.Capacity))
+	c.MaxBatchBytes = cmp.Or(c.MaxBatchBytes, DefaultBatch)
+	c.Spares = cmp.Or(c.Spares, DefaultSpares)
+	c.OpenFiles = cmp.Or(c.OpenFiles, DefaultOpenFiles)
+	c.footerFrom = cmp.Or(c.footerFrom, footerFrom)
+	c.Clock = cmp.Or(c.Clock, clock.Real())
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.Observer = cmp.Or[Observer](c.Observer, noopObserver{})
 	switch {
 	case c.FileSize < MinFileSize || c.FileSize > format.MaxFileSize:
 		return c, block.Errorf(block.Invalid, "log file size %v must be a multiple of 4KiB from %v to %v", c.FileSize, MinFileSize, format.MaxFileSize)

@@ -335,11 +335,8 @@ const (
 // wakeWaiter sends w to the waiter on c, if there is one. If an earlier message is still unread, w
 // is dropped, and the waiter checks the ticket itself after reading that message.
 func wakeWaiter(c chan wakeReason, w wakeReason) {
-	if c == nil {
-		return
-	}
 	select {
-	case c <- w:
+	case c <- w: // never ready if c is nil
 	default:
 	}
 }
@@ -359,16 +356,24 @@ func (w *hotLog) finishLocked(t *Ticket, err error) {
 	}
 }
 
-// promoteLocked wakes the first waiter whose ticket is not done, so that it becomes the leader and
-// writes the next batch. Tickets without a waiter are written by whichever goroutine leads next.
-func (w *hotLog) promoteLocked() {
+// firstWaiterLocked returns the first unfinished ticket that a goroutine is waiting for, or nil.
+func (w *hotLog) firstWaiterLocked() *Ticket {
 	for _, tickets := range [][]*Ticket{w.backlog, w.store.mu.queue} {
 		for _, t := range tickets {
 			if !t.done && t.wake != nil {
-				wakeWaiter(t.wake, wakeToLead)
-				return
+				return t
 			}
 		}
+	}
+	return nil
+}
+
+// promoteLocked wakes the first waiting goroutine, so that it writes the next batch. Tickets
+// without a waiter are written by whichever goroutine writes next.
+func (w *hotLog) promoteLocked() {
+	if t := w.firstWaiterLocked(); t != nil {
+		wakeWaiter(t.wake, wakeToLead)
+		return
 	}
 	if w.store.mu.idle != nil {
 		close(w.store.mu.idle) // Close is waiting for the last leader

@@ -185,7 +185,7 @@ func (a *allocator) newHead(h format.FileHeader, class writerClass) (head, error
 	case err != nil && b.source == fromSpare:
 		a.returnSpare(b.name)
 	case isTransient(err) && b.source == fromPrepared:
-		a.returnNext(&b)
+		a.setNext(&b)
 	case err != nil:
 		a.discard(b)
 	}
@@ -316,16 +316,10 @@ func (a *allocator) reserve() (newFile, error) {
 	return newFile{name: format.FileName(format.NewPrefix, a.mu.nextNew), source: fromScratch, pages: format.PageNo(a.fileSize / format.PageSize)}, nil
 }
 
-func (a *allocator) unreserve() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.mu.planned -= a.fileSize
-}
-
 // discard undoes reserve, and removes the file if it exists. If that fails, the next Open removes
 // it.
 func (a *allocator) discard(b newFile) {
-	a.unreserve()
+	a.unaccount(a.fileSize)
 	_ = a.fs.Remove(path.Join(a.dir, b.name))
 }
 
@@ -347,8 +341,8 @@ func (a *allocator) returnSpare(name string) {
 	a.mu.spares = append(a.mu.spares, name)
 }
 
-// returnNext puts back the prepared file if it was taken but not used.
-func (a *allocator) returnNext(b *newFile) {
+// setNext makes b the file that is prepared in advance.
+func (a *allocator) setNext(b *newFile) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.next = b
@@ -365,7 +359,7 @@ func (a *allocator) removeSpare() bool {
 		}
 		b = &newFile{name: name}
 	}
-	a.unreserve()
+	a.unaccount(a.fileSize)
 	return a.fs.Remove(path.Join(a.dir, b.name)) == nil
 }
 
@@ -414,9 +408,7 @@ func (a *allocator) prepare() (made bool, err error) {
 	}
 	b.source, b.claims = fromPrepared, &pageClaims{}
 	b.claims.mu.taken, b.claims.mu.filled = format.HeaderCopies, format.HeaderCopies
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.mu.next = &b
+	a.setNext(&b)
 	return true, nil
 }
 
@@ -507,8 +499,7 @@ func (a *allocator) recycle(files ...*logFile) error {
 			a.mu.spares = append(a.mu.spares, spares[i])
 			a.mu.making--
 		} else {
-			size := f.header.Pages.Bytes()
-			a.mu.planned -= min(a.mu.planned, size)
+			a.mu.planned -= min(a.mu.planned, f.header.Pages.Bytes())
 		}
 	}
 	return nil

@@ -39,10 +39,9 @@ func (w *hotLog) lead() {
 	w.backlog = append(w.backlog, w.store.mu.queue...)
 	clear(w.store.mu.queue)
 	w.store.mu.queue = w.store.mu.queue[:0]
-	failed := w.store.mu.failed
+	err := w.store.mu.failed
 	w.store.mu.Unlock()
 
-	err := failed
 	w.batch.reset()
 	if err == nil {
 		err = w.commit()
@@ -56,7 +55,9 @@ func (w *hotLog) lead() {
 	if err == nil {
 		w.apply()
 	}
-	w.finishBatch(err)
+	for _, c := range w.completeTickets(err) {
+		wakeWaiter(c, wakeDone)
+	}
 }
 
 // build fills the batch from the backlog. If not even the first record fits into the current file,
@@ -202,7 +203,6 @@ func (w *hotLog) write() error {
 		w.store.flushTimes.since.Store(0) // the flush is no longer in progress
 		return err
 	}
-	w.noteFlushTime(took)
 	w.flushed(took)
 	return nil
 }
@@ -234,20 +234,16 @@ func (w *hotLog) flushesLater() bool {
 
 // flushed updates the statistics for a durable batch.
 func (w *hotLog) flushed(d time.Duration) {
+	w.store.flushTimes.end(w.store.cfg.Clock.Now(), d)
+	if d >= StallAfter {
+		w.store.stats.stalls.Add(1)
+	}
 	b := &w.batch
 	w.store.stats.batches.Add(1)
 	w.store.stats.records.Add(uint64(len(b.items)))
 	w.store.stats.bytes.Add(uint64(b.pages().Bytes()))
 	w.store.stats.payload.Add(uint64(b.payload.Bytes()))
 	w.store.cfg.Observer.Flushed(len(b.items), b.pages().Bytes(), d)
-}
-
-// noteFlushTime records how long a flush took, and whether it was a stall.
-func (w *hotLog) noteFlushTime(d time.Duration) {
-	w.store.flushTimes.end(w.store.cfg.Clock.Now(), d)
-	if d >= StallAfter {
-		w.store.stats.stalls.Add(1)
-	}
 }
 
 // apply applies the durable batch to the indexes, in log order, and advances the head.
@@ -278,7 +274,10 @@ func (w *hotLog) apply() {
 		g.mu.applied = ckpt.Place{Batch: w.nextBatch, Items: i}
 		g.publishLocked()
 		g.mu.Unlock()
-		w.noteNeedsStatus(g)
+		if !g.needsStatus {
+			g.needsStatus = true
+			w.needStatus = append(w.needStatus, g)
+		}
 	}
 	h.lastPage = h.next
 	h.next += b.pages()
@@ -301,14 +300,6 @@ func (w *hotLog) apply() {
 	}
 }
 
-// noteNeedsStatus remembers that g needs a new STATUS.
-func (w *hotLog) noteNeedsStatus(g *Segment) {
-	if !g.needsStatus {
-		g.needsStatus = true
-		w.needStatus = append(w.needStatus, g)
-	}
-}
-
 // settleStatuses clears the needsStatus flag of the segments whose STATUS was in a SYNCMARK batch,
 // and notifies the syncMarker if another SYNCMARK is needed.
 func (w *hotLog) settleStatuses() {
@@ -323,14 +314,6 @@ func (w *hotLog) settleStatuses() {
 	}
 	w.needStatus = slices.DeleteFunc(w.needStatus, func(g *Segment) bool { return !g.needsStatus })
 	w.store.syncMarker.noteSyncMark(len(w.needStatus) > 0)
-}
-
-// finishBatch completes the tickets that this batch has finished or failed, and wakes their
-// waiters.
-func (w *hotLog) finishBatch(err error) {
-	for _, c := range w.completeTickets(err) {
-		wakeWaiter(c, wakeDone)
-	}
 }
 
 // completeTickets completes the tickets that this batch has finished or failed, and returns their

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/logstore/ckpt"
 	"github.com/sextantdisk/sextant/logstore/format"
@@ -197,7 +199,7 @@ func (b *rebuild) reset(m *rebuiltSegment) {
 
 // settleOpens keeps only the EPOCH_OPENs at or below the floor that no later one has annulled.
 func (m *rebuiltSegment) settleOpens() {
-	slices.SortFunc(m.opens, func(a, b index.Opening) int { return cmpLSN(b.LSN, a.LSN) })
+	slices.SortFunc(m.opens, func(a, b index.Opening) int { return cmp.Compare(b.LSN, a.LSN) })
 	var kept []index.Opening
 	for _, o := range m.opens {
 		below := len(kept) == 0 || o.LSN <= kept[len(kept)-1].Prev
@@ -294,13 +296,13 @@ func Rebuild(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (sum Rebuil
 	}
 	cfg.fromLog, cfg.ReadOnly = true, true
 	sum, err = rebuildOnce(fsys, dir, disk, cfg)
-	if err != nil || len(sum.Damage) > 0 {
-		if err == nil {
-			err = block.Errorf(block.Corrupt, "the log in %s is damaged in %d places (the first: %v); its checkpoints were not changed; "+
-				"start the daemon, which repairs what it can from its peers",
-				dir, len(sum.Damage), sum.Damage[0])
-		}
+	if err != nil {
 		return sum, err
+	}
+	if len(sum.Damage) > 0 {
+		return sum, block.Errorf(block.Corrupt, "the log in %s is damaged in %d places (the first: %v); its checkpoints were not changed; "+
+			"start the daemon, which repairs what it can from its peers",
+			dir, len(sum.Damage), sum.Damage[0])
 	}
 	if len(sum.Emptied) > 0 && !cfg.EmptyCopies {
 		return sum, block.Errorf(block.Held, "%d copies in %s were once copied from their peers, and would be EMPTY in an index rebuilt from the log alone; "+
@@ -315,10 +317,7 @@ func Rebuild(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (sum Rebuil
 // set.
 func rebuildOnce(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (sum Rebuilt, err error) {
 	cfg.manual = true
-	ticks := cfg.Clock
-	if ticks == nil {
-		ticks = clock.Real()
-	}
+	ticks := cmp.Or(cfg.Clock, clock.Real())
 	start := ticks.Now()
 	s, err := Open(fsys, dir, disk, cfg)
 	if err != nil {
@@ -348,9 +347,7 @@ func (o opener) rebuildSummary() (sum Rebuilt) {
 			sum.Damaged = append(sum.Damaged, g.ID().String())
 		}
 	}
-	for _, id := range o.store.emptied {
-		sum.Emptied = append(sum.Emptied, id.String())
-	}
+	sum.Emptied = sliceutil.Map(o.store.emptied, block.SegmentID.String)
 	sum.Damage = slices.DeleteFunc(o.store.Damage(), func(d Damage) bool {
 		return d.Kind == DamageHeader || d.Kind == DamageCheckpoint // harmless: the other header copy is intact, and no checkpoint was used
 	})

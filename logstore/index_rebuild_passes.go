@@ -1,7 +1,6 @@
 package logstore
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -244,7 +243,7 @@ func (m *rebuiltSegment) build() bool {
 	m.settled.Settle(&x.Settled, m.floor)
 	x.Opens = m.opens
 	x.Chain.Restore(index.Contents{Floor: m.floor, Head: max(m.head, m.floor)}, x)
-	for _, l := range slices.SortedFunc(maps.Keys(m.above), cmp.Compare) {
+	for _, l := range slices.Sorted(maps.Keys(m.above)) {
 		v, ok := m.above[l].version()
 		if !ok {
 			return false

@@ -291,13 +291,7 @@ func (t *fileTable) names(seq format.FileSeq) bool {
 }
 
 // inserted returns a copy of all with the element one inserted at index i.
-func inserted[T any](all []T, i int, one T) []T {
-	n := make([]T, len(all)+1)
-	copy(n, all[:i])
-	n[i] = one
-	copy(n[i+1:], all[i:])
-	return n
-}
+func inserted[T any](all []T, i int, one T) []T { return slices.Concat(all[:i], []T{one}, all[i:]) }
 
 // deleted returns a copy of all without the element at index i.
 func deleted[T any](all []T, i int) []T { return slices.Concat(all[:i], all[i+1:]) }

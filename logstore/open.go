@@ -200,14 +200,17 @@ func (o opener) walker(parts []foundFile, from ckpt.Position, v visitor, ends ma
 const lostNumbers = 1024
 
 // resumeHot prepares to append at the end of the hot log. some is false for a new store.
-func (o opener) resumeHot(end logEnd, some bool) error {
+func (o opener) resumeHot(end logEnd, some bool) (err error) {
 	o.store.syncMarker.needed.Store(some && (!end.marked || len(o.store.hot.needStatus) > 0))
 	if end.torn && end.file != nil && mutant.On(mutant.AppendAfterTear) {
 		end.page, end.torn = min(end.page+2, end.file.header.Pages), false
 	}
 	o.store.mu.applied.Hot = end.position()
 	if end.file != nil && !end.torn {
-		return o.resume(end)
+		if o.store.hot.head, err = o.reopenHead(end); err == nil {
+			o.store.zeroer.setHead(end.file)
+		}
+		return err
 	}
 	o.store.hot.head.next = end.page
 	if err := o.store.hot.rollOver(classControl); err != nil && block.KindOf(err) != block.NoSpace {
@@ -227,6 +230,7 @@ func (o opener) listLogFiles() (parts []foundFile, names []string, err error) {
 	for _, name := range names {
 		if seq, ok := format.ParseName(format.LogPrefix, name); ok && seq != 0 {
 			parts = append(parts, foundFile{seq: format.FileSeq(seq), name: name})
+			o.store.allocator.noteFileSeq(format.FileSeq(seq))
 			continue
 		}
 		if err := o.cleanUpFile(name); err != nil {
@@ -234,9 +238,6 @@ func (o opener) listLogFiles() (parts []foundFile, names []string, err error) {
 		}
 	}
 	slices.SortFunc(parts, bySeq)
-	for _, p := range parts {
-		o.store.allocator.noteFileSeq(p.seq)
-	}
 	for i := range parts {
 		if err := o.openFound(&parts[i]); err != nil {
 			closeFound(parts[:i+1])
@@ -333,10 +334,7 @@ func (o opener) cleanUpFile(name string) error {
 	if o.store.cfg.ReadOnly {
 		return nil
 	}
-	remove := false
-	if _, ok := format.ParseName(format.NewPrefix, name); ok {
-		remove = true
-	}
+	_, remove := format.ParseName(format.NewPrefix, name)
 	if n, ok := format.ParseName(format.SparePrefix, name); ok {
 		size, err := o.store.fs.Stat(o.store.file(name))
 		if err != nil {
@@ -353,14 +351,6 @@ func (o opener) cleanUpFile(name string) error {
 		return diskError(err, "removing", name)
 	}
 	return nil
-}
-
-// resume makes the last file of the hot log its head again.
-func (o opener) resume(end logEnd) (err error) {
-	if o.store.hot.head, err = o.reopenHead(end); err == nil {
-		o.store.zeroer.setHead(o.store.hot.head.file)
-	}
-	return err
 }
 
 // reopenHead opens the last file of a log for appending.

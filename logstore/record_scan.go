@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sync"
@@ -10,7 +11,6 @@ import (
 	"github.com/sextantdisk/sextant/logstore/chain"
 	"github.com/sextantdisk/sextant/logstore/ckpt"
 	"github.com/sextantdisk/sextant/logstore/format"
-	"github.com/sextantdisk/sextant/logstore/index"
 )
 
 // scanCost is what each record costs in a scan's budget, in addition to its payload.
@@ -73,14 +73,9 @@ func scanCostOf(refs []recordRef) (sum block.ByteCount) {
 
 // scanView is a consistent snapshot of the index state that a scan of the log needs.
 type scanView struct {
-	floor block.LSN
-	opens []index.Opening
+	settledPart
 	files *fileTable
 }
-
-// onChain reports whether the record at l is at or below the floor, and no EPOCH_OPEN has annulled
-// it.
-func (v *scanView) onChain(l block.LSN) bool { return l <= v.floor && !index.Annulled(v.opens, l) }
 
 func (g *Segment) scanView(after, upTo block.LSN) (*scanView, error) {
 	g.mu.RLock()
@@ -92,7 +87,7 @@ func (g *Segment) scanView(after, upTo block.LSN) (*scanView, error) {
 	if err := x.Hydration.Tells(after); err != nil {
 		return nil, block.Wrap(block.KindOf(err), err, "segment %v", g.id)
 	}
-	return &scanView{floor: x.Chain.Floor(), opens: x.Opens, files: g.store.files.Load()}, nil
+	return &scanView{settledPart: settledPart{x.Chain.Floor(), x.Opens}, files: g.store.files.Load()}, nil
 }
 
 // scanChain is Scan for records above the floor (the oldest readable LSN). The in-memory chain has
@@ -197,20 +192,15 @@ func (r *chainRecord) read(g *Segment, p []byte) error {
 			}
 		}
 		if at.encrypted {
-			if err := at.readCipherMeta(g, r.cipherMeta()[at.to:at.to+at.n], r.rec.Sums[at.to:], r.rec.Block+block.Index(at.to)); err != nil {
+			if r.rec.Seals == nil {
+				r.rec.Seals = make([]block.CipherMeta, r.rec.Count)
+			}
+			if err := at.readCipherMeta(g, r.rec.Seals[at.to:at.to+at.n], r.rec.Sums[at.to:], r.rec.Block+block.Index(at.to)); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
-}
-
-// cipherMeta returns the cipher metadata slice of an encrypted record, allocating it if necessary.
-func (r *chainRecord) cipherMeta() []block.CipherMeta {
-	if r.rec.Seals == nil {
-		r.rec.Seals = make([]block.CipherMeta, r.rec.Count)
-	}
-	return r.rec.Seals
 }
 
 // recordRef refers to a change to a segment in a log file.
@@ -287,7 +277,7 @@ func (g *Segment) collectRecords(v *scanView, after, upTo block.LSN, maxBytes bl
 			parts = append(parts, part{f, s.Span})
 		}
 	})
-	slices.SortStableFunc(parts, func(a, b part) int { return cmpLSN(a.span.Min, b.span.Min) })
+	slices.SortStableFunc(parts, func(a, b part) int { return cmp.Compare(a.span.Min, b.span.Min) })
 	var refs []recordRef
 	full, ceiling := false, upTo // full: records above ceiling were left out
 	for _, p := range parts {
@@ -299,7 +289,7 @@ func (g *Segment) collectRecords(v *scanView, after, upTo block.LSN, maxBytes bl
 			return nil, err
 		}
 		for i := range all {
-			if l := all[i].d.LSN; l > after && l <= ceiling && v.onChain(l) {
+			if l := all[i].d.LSN; l > after && l <= ceiling && v.has(l) {
 				refs = append(refs, all[i])
 			}
 		}
@@ -319,7 +309,7 @@ func (g *Segment) collectRecords(v *scanView, after, upTo block.LSN, maxBytes bl
 
 // trimToBudget sorts refs, removes duplicates, and truncates the result to the budget.
 func trimToBudget(refs []recordRef, maxBytes block.ByteCount) (cut []recordRef, full bool) {
-	slices.SortStableFunc(refs, func(a, b recordRef) int { return cmpLSN(a.d.LSN, b.d.LSN) })
+	slices.SortStableFunc(refs, func(a, b recordRef) int { return cmp.Compare(a.d.LSN, b.d.LSN) })
 	refs = slices.CompactFunc(refs, func(a, b recordRef) bool { return a.d.LSN == b.d.LSN })
 	sum := block.ByteCount(0)
 	for i := range refs {
@@ -329,16 +319,6 @@ func trimToBudget(refs []recordRef, maxBytes block.ByteCount) (cut []recordRef, 
 		}
 	}
 	return refs, false
-}
-
-func cmpLSN(a, b block.LSN) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
 }
 
 // checkLinks returns an error if a record of the chain is missing before or between refs. Such a
@@ -395,20 +375,14 @@ func (g *Segment) decodeRecords(f *logFile, refs []recordRef, from, end format.P
 			at = next
 			continue
 		}
-		refs = g.appendRecords(refs, f, &rd.frame)
+		for _, r := range rd.frame.Each() {
+			if r.Desc.Seg == g.idx && r.Desc.Type.IsChange() {
+				refs = append(refs, recordRef{file: f, payload: r.At, sums: slices.Clone(r.Sums), cipherMeta: slices.Clone(r.Seals), d: *r.Desc})
+			}
+		}
 		at = rd.frame.End()
 	}
 	return refs, nil
-}
-
-// appendRecords appends the segment's changes in a batch to refs.
-func (g *Segment) appendRecords(refs []recordRef, f *logFile, fr *format.Frame) []recordRef {
-	for _, r := range fr.Each() {
-		if r.Desc.Seg == g.idx && r.Desc.Type.IsChange() {
-			refs = append(refs, recordRef{file: f, payload: r.At, sums: slices.Clone(r.Sums), cipherMeta: slices.Clone(r.Seals), d: *r.Desc})
-		}
-	}
-	return refs
 }
 
 // emitRecords reads the payload of each record, and calls fn.

@@ -28,12 +28,7 @@ type Scrubbed struct {
 }
 
 // ScrubEnd returns the number of the newest file, which is the last file of a pass that starts now.
-func (s *Store) ScrubEnd() uint32 {
-	if all := s.files.Load().all; len(all) > 0 {
-		return uint32(all[len(all)-1].header.Seq)
-	}
-	return 0
-}
+func (s *Store) ScrubEnd() uint32 { return uint32(s.files.Load().newest()) }
 
 // ScrubLeft returns the number of bytes from at to the end of file last.
 func (s *Store) ScrubLeft(at ScrubAt, last uint32) (n block.ByteCount) {

@@ -205,30 +205,16 @@ func (g *Segment) isBelowFloor(l block.LSN) bool {
 	return uint64(l) <= g.floor.Load()
 }
 
-// changeLocked links a record of a durable batch into the chain. loc is where its payload starts.
-func (g *Segment) changeLocked(d *format.Descriptor, sums []block.Sum, loc format.Location) chain.Verdict {
-	verdict := g.mu.index.Add(index.Entry{LSN: d.LSN, Prev: d.Prev, Value: index.VersionOf(d, sums, loc)})
-	if verdict == chain.Conflict {
-		g.store.cfg.Logger.Error("two records have the same LSN; the later one is ignored",
-			"segment", g.id, "lsn", d.LSN, "prev", d.Prev)
-	}
-	return verdict
-}
-
-// statusLocked returns a STATUS record for the segment's current state.
-func (g *Segment) statusLocked() format.Descriptor {
+// status returns a STATUS record with the segment's current LSNs and fencing epoch.
+func (g *Segment) status() format.Descriptor {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
 	c := &g.mu.index.Chain
 	d := format.Descriptor{Seg: g.idx, Type: format.TypeStatus, Block: uint32(g.mu.promised), LSN: c.Floor(), Prev: c.Head()}
 	if g.mu.health.declared {
 		d.Flags |= format.FlagDamaged
 	}
 	return d
-}
-
-func (g *Segment) status() format.Descriptor {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return g.statusLocked()
 }
 
 // applyLocked applies one record of a durable batch, both at run time and during a replay. loc is
@@ -257,7 +243,9 @@ func (g *Segment) applyLocked(d *format.Descriptor, sums []block.Sum, loc format
 	case format.TypeHydrate:
 		g.mu.index.Hydrate(d)
 	default:
-		g.changeLocked(d, sums, loc)
+		if g.mu.index.Add(index.Entry{LSN: d.LSN, Prev: d.Prev, Value: index.VersionOf(d, sums, loc)}) == chain.Conflict {
+			g.store.cfg.Logger.Error("two records have the same LSN; the later one is ignored", "segment", g.id, "lsn", d.LSN, "prev", d.Prev)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"io"
+	"maps"
 	"path"
 	"slices"
 	"sync"
@@ -132,12 +133,7 @@ func (s *Store) Segment(id block.SegmentID) (*Segment, bool) {
 func (s *Store) Segments() []*Segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := make([]*Segment, 0, len(s.mu.segments))
-	for _, g := range s.mu.segments {
-		all = append(all, g)
-	}
-	slices.SortFunc(all, func(a, b *Segment) int { return int(a.idx) - int(b.idx) })
-	return all
+	return slices.SortedFunc(maps.Values(s.mu.segments), func(a, b *Segment) int { return int(a.idx) - int(b.idx) })
 }
 
 // CreateSegment creates an empty segment that refuses volume epochs below promise, so that older
@@ -268,7 +264,7 @@ func (s *Store) quiesce() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.closed = true
-	for s.mu.leading || s.hot.waitedForLocked() {
+	for s.mu.leading || s.hot.firstWaiterLocked() != nil {
 		idle := make(chan struct{})
 		s.mu.idle = idle
 		s.mu.Unlock()
@@ -280,17 +276,6 @@ func (s *Store) quiesce() {
 			s.hot.finishLocked(t, block.Errorf(block.Closed, "the log store was closed"))
 		}
 	}
-}
-
-func (w *hotLog) waitedForLocked() bool {
-	for _, tickets := range [][]*Ticket{w.backlog, w.store.mu.queue} {
-		for _, t := range tickets {
-			if !t.done && t.wake != nil {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // release closes the files and releases the directory lock.

@@ -11,6 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/mutant"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/tlsconn"
 	"github.com/sextantdisk/sextant/wire"
 )
@@ -56,12 +57,8 @@ func authorize(peer certs.Name, t wire.Type) error {
 }
 
 func errWrongRole(peer certs.Name, t wire.Type, roles ...certs.Role) error {
-	var names []string
-	for _, r := range roles {
-		names = append(names, string(r))
-	}
 	return block.Errorf(block.Invalid, "%s may not send %v to a segment daemon: that requires a certificate with the role %s", peer, t,
-		strings.Join(names, " or "))
+		strings.Join(sliceutil.Strings(roles), " or "))
 }
 
 // authorizeHello refuses a peer whose role may not connect, or whose HELLO names a different sender than

@@ -2,11 +2,11 @@ package segmentd
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/sextantdisk/sextant/internal/batchwriter"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/internal/wireclient"
@@ -140,7 +140,11 @@ func (p *puller) run(begin pull.Input, donor *wireclient.Peer) error {
 	for p.m.Phase() != pull.Done && p.m.Phase() != pull.Failed {
 		select {
 		case e := <-p.events:
-			p.handle(e)
+			if e.in.Kind == pull.Found {
+				p.addPeers(e.peers)
+			} else {
+				p.step(e.in)
+			}
 		case <-timer.C():
 			timer.Reset(progressEvery)
 		case <-p.ctx.Done():
@@ -151,23 +155,11 @@ func (p *puller) run(begin pull.Input, donor *wireclient.Peer) error {
 	return p.m.Err()
 }
 
-// handle handles one event.
-func (p *puller) handle(e event) {
-	if e.in.Kind == pull.Found {
-		p.addPeers(e.peers)
-		return
-	}
-	p.step(e.in)
-}
-
 // addPeers adds a source for each new peer, and asks all peers for their positions.
 func (p *puller) addPeers(peers []wireclient.Peer) {
 	for _, peer := range peers {
-		known := peer.Segment == p.ident.Segment || peer.Address == ""
-		for _, src := range p.sources {
-			known = known || src.peer.Segment == peer.Segment
-		}
-		if !known {
+		known := slices.ContainsFunc(p.sources, func(src *source) bool { return src.peer.Segment == peer.Segment })
+		if !known && peer.Segment != p.ident.Segment && peer.Address != "" {
 			p.addSource(peer)
 		}
 	}
@@ -271,15 +263,12 @@ func (c *conn) handleCatchUp(h wire.Header, meta []byte) error {
 	}
 	donor := wireclient.Peer{Segment: m.DonorSegment, Node: m.DonorNode, Disk: m.DonorDisk, Address: m.DonorAddress}
 	w, tag := c.w, h.Tag
-	c.s.peerTraffic.pull(rep, m.UpTo, &donor, func() { sendProgressAck(rep, m.Epoch, w, tag) })
+	c.s.peerTraffic.pull(rep, m.UpTo, &donor, func() {
+		if w.Queue(rep.appendAck(nil, tag, m.Epoch, 0), nil, nil) == nil {
+			w.Flush()
+		}
+	})
 	return nil
-}
-
-// sendProgressAck sends the writer an unsolicited ack.
-func sendProgressAck(h *replica, to block.VolumeEpoch, w *batchwriter.Writer, tag wire.Tag) {
-	if w.Queue(h.appendAck(nil, tag, to, 0), nil, nil) == nil {
-		w.Flush()
-	}
 }
 
 // dialPeer connects to a peer's daemon on behalf of the local segment ident. The connection is
@@ -325,19 +314,14 @@ func (p *puller) save() {
 			p.s.disk.fullness.recordRefusal(p.s.clock.Now(), failed)
 			p.stop(failed)
 		case sv.then != nil:
-			p.count(&sv)
+			p.s.counters.CaughtUpBytes.Add(uint64(sv.records))
+			p.s.counters.HydratedBytes.Add(uint64(sv.copied))
+			if f := p.h.progress.Load(); f != nil {
+				f.records.Add(uint64(sv.records))
+				f.copied.Add(uint64(sv.copied))
+			}
 			p.send(event{in: sv.then()})
 		}
-	}
-}
-
-// count adds a completed write to the counters.
-func (p *puller) count(sv *pendingWrite) {
-	p.s.counters.CaughtUpBytes.Add(uint64(sv.records))
-	p.s.counters.HydratedBytes.Add(uint64(sv.copied))
-	if f := p.h.progress.Load(); f != nil {
-		f.records.Add(uint64(sv.records))
-		f.copied.Add(uint64(sv.copied))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"time"
 
 	"github.com/sextantdisk/sextant/internal/batchwriter"
 	"github.com/sextantdisk/sextant/internal/block"
@@ -116,7 +117,7 @@ func (c *conn) handshake(tlsErr error) error {
 	welcome := wire.Welcome{Cluster: id.Cluster, Disk: id.Disk, Boot: id.Boot, Node: id.Node}
 	c.send(welcome.Append(c.head[:0], wire.WelcomeTag(h.Tag)), nil, nil)
 	c.w.Flush()
-	return c.nc.SetDeadline(noDeadline)
+	return c.nc.SetDeadline(time.Time{})
 }
 
 // loop reads frames until the connection closes. It handles all buffered frames, waits for the disk

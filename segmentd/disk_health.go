@@ -1,7 +1,9 @@
 package segmentd
 
 import (
+	"cmp"
 	"path"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -55,7 +57,7 @@ func (d *disk) open(o logstore.Observer) error {
 	cfg := d.cfg.Store
 	cfg.Observer = o
 	store, err := logstore.Open(d.cfg.FS, d.logDir(), d.id.Disk, cfg)
-	if diskBroken(err) {
+	if vfs.Classify(err) == vfs.Broken { // a failed disk, or a corrupt file system
 		d.fail(err)
 		return nil
 	}
@@ -71,10 +73,7 @@ func (d *disk) open(o logstore.Observer) error {
 // log can grow to. The daemon still works, because reads open log files on demand.
 func (d *disk) warnOfFileLimit() {
 	file := d.store.FileSize()
-	files, kept := int(d.store.Space().Capacity/file), d.cfg.Store.OpenFiles
-	if kept == 0 {
-		kept = logstore.DefaultOpenFiles
-	}
+	files, kept := int(d.store.Space().Capacity/file), cmp.Or(d.cfg.Store.OpenFiles, logstore.DefaultOpenFiles)
 	would := fdlimit.Enough(files)
 	if files <= kept || would <= fdlimit.Limit() {
 		return
@@ -178,12 +177,9 @@ func (d *disk) stats() logstore.Stats {
 // lostRecords reports whether parts of the log were found missing, in which case a whole segment
 // may have been lost.
 func (d *disk) lostRecords() bool {
-	for _, found := range d.store.Damage() {
-		if found.Kind != logstore.DamagePayload && found.Kind != logstore.DamageUnreadable && found.Kind != logstore.DamageHeader {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(d.store.Damage(), func(found logstore.Damage) bool {
+		return found.Kind != logstore.DamagePayload && found.Kind != logstore.DamageUnreadable && found.Kind != logstore.DamageHeader
+	})
 }
 
 // watchEvery is the interval between checks of the disk's flush time and free space.
@@ -227,12 +223,6 @@ func (o observer) Corrupt(d logstore.Damage) {
 func (s *Server) onDiskFailure() {
 	s.clients.closeWriters()
 	wake(s.reporter.wakeup)
-}
-
-// diskBroken reports whether err indicates a failed disk, or a file system that has detected
-// corruption.
-func diskBroken(err error) bool {
-	return vfs.Classify(err) == vfs.Broken
 }
 
 // watch monitors the disk and the connections until the daemon stops.

@@ -158,21 +158,18 @@ func (id *Identity) save(fsys vfs.FS, dir string) error {
 		return err
 	}
 	name := path.Join(dir, identityFile)
-	if err := writeWithBallast(fsys, dir, name+".new", append(raw, '\n')); err != nil {
-		return saveFailed(dir, err)
+	err = writeWithBallast(fsys, dir, name+".new", append(raw, '\n'))
+	if err == nil {
+		err = fsys.Rename(name+".new", name)
 	}
-	if err := fsys.Rename(name+".new", name); err != nil {
-		return saveFailed(dir, err)
+	if err == nil {
+		err = fsys.SyncDir(dir)
 	}
-	if err := fsys.SyncDir(dir); err != nil {
-		return saveFailed(dir, err)
+	if err != nil {
+		return block.Wrap(block.Unavailable, err, "data directory %s: writing %s", dir, identityFile)
 	}
 	ensureBallast(fsys, dir)
 	return nil
-}
-
-func saveFailed(dir string, err error) error {
-	return block.Wrap(block.Unavailable, err, "data directory %s: writing %s", dir, identityFile)
 }
 
 // StartID is a random number that identifies one start of the daemon.
@@ -232,10 +229,7 @@ func loadStarts(fsys vfs.FS, dir string) []StartID {
 	if err != nil {
 		return nil
 	}
-	all, err := parseStarts(strings.Fields(string(text)))
-	if err != nil {
-		return nil
-	}
+	all, _ := parseStarts(strings.Fields(string(text))) // nil on an error
 	return all
 }
 
@@ -251,10 +245,7 @@ const ballastBytes = 32 * block.KiB
 // writeWithBallast is like writeFile, but on a full disk it deletes the ballast and retries.
 func writeWithBallast(fsys vfs.FS, dir, name string, data []byte) error {
 	err := writeFile(fsys, name, data)
-	if vfs.Classify(err) != vfs.Full {
-		return err
-	}
-	if fsys.Remove(path.Join(dir, ballastFile)) != nil {
+	if vfs.Classify(err) != vfs.Full || fsys.Remove(path.Join(dir, ballastFile)) != nil {
 		return err
 	}
 	return writeFile(fsys, name, data)

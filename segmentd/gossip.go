@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/wireclient"
 	"github.com/sextantdisk/sextant/segmentd/pull"
 	"github.com/sextantdisk/sextant/wire"
@@ -102,11 +104,7 @@ func (g *gossiper) runRound() {
 			nodes[d] = append(nodes[d], positionQuery{h: h, peer: peer})
 		}
 	}
-	for id := range g.caches {
-		if !here[id] {
-			delete(g.caches, id)
-		}
-	}
+	maps.DeleteFunc(g.caches, func(id block.SegmentID, _ *peerCache) bool { return !here[id] })
 	g.queryAll(nodes, g.query)
 	g.compareAll(nodes)
 }
@@ -332,12 +330,7 @@ func (g *gossiper) lookUp(list []peerLookup) (n int, err error) {
 // cachePeers records the result of a lookup: the copies of the segment's group, or an error.
 func (g *gossiper) cachePeers(d peerLookup, copies []wireclient.Peer, err error) {
 	if err == nil {
-		d.cache.peers = d.cache.peers[:0]
-		for _, p := range copies {
-			if p.Segment != d.ref.Segment && p.Address != "" {
-				d.cache.peers = append(d.cache.peers, p)
-			}
-		}
+		d.cache.peers = sliceutil.Filter(copies, func(p wireclient.Peer) bool { return p.Segment != d.ref.Segment && p.Address != "" })
 	}
 	if errors.Is(err, block.NotFound) || err == nil && len(d.cache.peers) == 0 {
 		d.h.compared.Store(true) // the volume is gone, or this is the only copy

@@ -1,6 +1,7 @@
 package segmentd
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"sync"
@@ -121,14 +122,10 @@ type throttle struct {
 
 // wait takes n tokens, and blocks until they are available. minRate is the minimum refill rate.
 func (t *throttle) wait(ctx context.Context, what traffic, n, minRate block.ByteCount) error {
-	d := t.take(what, n, minRate)
-	if d <= 0 {
-		return ctx.Err()
+	if d := t.take(what, n, minRate); d > 0 && clock.Sleep(ctx, t.clock, d) {
+		return nil
 	}
-	if !clock.Sleep(ctx, t.clock, d) {
-		return ctx.Err()
-	}
-	return nil
+	return ctx.Err()
 }
 
 // take takes n tokens and returns how long to wait for them.
@@ -138,10 +135,7 @@ func (t *throttle) take(what traffic, n, minRate block.ByteCount) time.Duration 
 	defer t.mu.Unlock()
 	m := &t.mu
 	t.sampleLoadLocked(now)
-	maxRate := block.ByteCount(t.limit.Load())
-	if maxRate == 0 {
-		maxRate = idleRate
-	}
+	maxRate := cmp.Or(block.ByteCount(t.limit.Load()), idleRate)
 	rate := float64(rateFor(what, m.load, minRate, maxRate))
 	have := m.tokens[what] + now.Sub(m.at[what]).Seconds()*rate
 	m.tokens[what] = min(have, max(rate/burstDivisor, float64(minBurst))) - float64(n)

@@ -163,9 +163,7 @@ func newReadOp(c *conn, tag wire.Tag, rep *replica, n block.Count) *readOp {
 
 // recycle returns o to the pool, and releases its buffer if it still owns one.
 func (o *readOp) recycle() {
-	if o.buf != nil {
-		o.buf.Release()
-	}
+	releaseBuffer(o.buf)
 	o.c, o.replica, o.buf, o.res.Buf = nil, nil, nil, nil
 	readOps.Put(o)
 }

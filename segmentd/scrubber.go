@@ -109,10 +109,6 @@ type scrubber struct {
 	}
 }
 
-func newScrubber(s *Server, every time.Duration) *scrubber {
-	return &scrubber{s: s, every: every, requested: make(chan struct{}, 1), damageFound: make(chan struct{}, 1)}
-}
-
 // ScrubNow starts a pass over all data, or speeds up the pass that is running.
 func (s *Server) ScrubNow() { wake(s.scrubber.requested) }
 

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/segmentd/segment"
 )
 
@@ -75,13 +76,8 @@ func (g *segments) count() int {
 }
 
 // comparing counts the segments that are not known yet to have what their peers have.
-func (g *segments) comparing() (n int) {
-	for _, h := range g.all() {
-		if !h.compared.Load() {
-			n++
-		}
-	}
-	return n
+func (g *segments) comparing() int {
+	return sliceutil.Count(g.all(), func(h *replica) bool { return !h.compared.Load() })
 }
 
 // findOrBeginCreation returns exactly one of three results: the existing segment, another goroutine's creation
@@ -96,9 +92,8 @@ func (g *segments) findOrBeginCreation(id block.SegmentID) (rep *replica, other,
 		return nil, b, nil
 	}
 	mine = &creation{done: make(chan struct{})}
-	for _, ref := range g.mu.dropped { // the metadata service does not know of these drops yet
-		mine.dropped = mine.dropped || ref.Segment == id
-	}
+	// The metadata service may not know yet that the segment was dropped.
+	mine.dropped = slices.ContainsFunc(g.mu.dropped, func(ref SegmentRef) bool { return ref.Segment == id })
 	g.mu.births[id] = mine
 	return nil, nil, mine
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/segmentd/segment"
 	"github.com/sextantdisk/sextant/wire"
@@ -134,10 +135,7 @@ func (c *conn) handleDigest(h wire.Header, meta []byte) error {
 		c.refuse(h.Tag, err)
 		return nil
 	}
-	var out wire.Digests
-	for _, d := range digests {
-		out.Digests = append(out.Digests, wire.LeafDigest(d))
-	}
+	out := wire.Digests{Digests: sliceutil.Map(digests, func(d logstore.LeafDigest) wire.LeafDigest { return wire.LeafDigest(d) })}
 	c.send(out.Append(c.head[:0], h.Tag), nil, nil)
 	return nil
 }

@@ -37,8 +37,6 @@ const (
 	logDirName = "log"
 )
 
-var noDeadline time.Time
-
 // Config configures a daemon.
 type Config struct {
 	Dir      string
@@ -98,7 +96,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	s.reporter.s, s.reporter.wakeup = s, make(chan struct{}, 1)
 	s.epochRecovery.s, s.epochRecovery.wakeup = s, make(chan struct{}, 1)
 	s.descriptors.s = s
-	s.scrubber = newScrubber(s, cfg.ScrubEvery)
+	s.scrubber = &scrubber{s: s, every: cfg.ScrubEvery, requested: make(chan struct{}, 1), damageFound: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	if err := s.open(ctx); err != nil {
 		s.Close()

@@ -1,6 +1,7 @@
 package segmentd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -145,9 +146,7 @@ func (r *epochRecovery) recoverAll() (wait time.Duration) {
 		switch err := r.recoverOne(h, volume); {
 		case err == nil:
 		case errors.Is(err, block.NotFound):
-			if wait == 0 {
-				wait = missingVolumeRetry
-			}
+			wait = cmp.Or(wait, missingVolumeRetry)
 		default:
 			wait = epochRetry
 			r.s.log.Warn("a stale or damaged segment is unavailable until its volume's epoch can be fetched", "segment", h.log.ID(), "volume", volume, "err", err)

@@ -150,9 +150,7 @@ func (r *round) send(head []byte) {
 // release releases the payloads of the round's frames, and keeps the frames for reuse.
 func (r *round) release() {
 	for _, f := range r.frames {
-		if f.payload != nil {
-			f.payload.Release()
-		}
+		releaseBuffer(f.payload)
 		f.payload, f.ticket, f.replica = nil, nil, nil
 		r.spare = append(r.spare, f)
 	}
