@@ -17,9 +17,9 @@ const (
 	maxWaitAll  = 20 * time.Second
 )
 
-// commit builds a batch and makes it durable. If only the space reserve is left, tickets with
-// payload are left out. They wait while the cleaner makes room, and fail if it cannot. The other
-// tickets proceed without them (trap T29). Error kinds: the same as for write.
+// commit builds a batch and makes it durable. If only the disk's space reserve is left, it leaves
+// out the requests that carry data, which wait for the cleaner and fail if it cannot make room. The
+// others proceed without them (trap T29). Error kinds: the same as for write.
 func (w *hotLog) commit() error {
 	w.build()
 	err := w.write()
@@ -44,7 +44,6 @@ func (w *hotLog) commit() error {
 	return w.write()
 }
 
-// mayWait reports whether records with payload should wait for room.
 func (w *hotLog) mayWait() bool {
 	if w.store.cfg.manual || !w.store.cleaner.canFree() || !w.spaceWait.worthWaiting(w.store.cfg.Clock.Now(), w.store.throttle.progressCount.Load()) {
 		w.spaceWait = spaceWait{}
@@ -86,7 +85,6 @@ func (w *hotLog) waitForCleaner(err error) error {
 	return nil
 }
 
-// refusePayloads fails the tickets that have payload.
 func (w *hotLog) refusePayloads(err error) {
 	w.store.mu.Lock()
 	defer w.store.mu.Unlock()
@@ -101,10 +99,10 @@ func (w *hotLog) refusePayloads(err error) {
 // waitingSegments is the set of segments whose records are waiting for space.
 type waitingSegments map[*Segment]bool
 
-// mustWait reports whether t must wait for space, because it has payload or must not overtake a
-// waiting ticket. A promise (to refuse lower volume epochs) must not overtake (trap T4): when it is
-// acknowledged, each earlier write must be durable or never become so. Data records may overtake,
-// because reads depend only on their LSNs (rule R19). So may the store's housekeeping records.
+// mustWait reports whether t must wait for disk space: it carries data, or must not overtake a
+// waiting ticket. A promise (to refuse older gateways) must not overtake (trap T4): when it is
+// acknowledged, each earlier write must be durable or never become so. Data and housekeeping
+// records may overtake, because reads depend only on LSNs (rule R19).
 func (h *waitingSegments) mustWait(t *Ticket) bool {
 	wait := t.bytes > 0
 	for i := range t.steps {
@@ -133,8 +131,8 @@ type writeThrottle struct {
 	// credit is the bytes freed minus the bytes written since throttling began. It stays between
 	// minCredit and maxCredit.
 	credit atomic.Int64
-	// suspended is set while the cleaner waits for its FREE records to be logged. Throttling that
-	// batch would delay the freeing of files.
+	// suspended is set while the cleaner logs which files it has emptied. Throttling that write
+	// would delay the reuse of those files.
 	suspended     atomic.Bool
 	progress      signal
 	progressCount atomic.Uint64 // how often the cleaner has freed something
@@ -148,7 +146,6 @@ const (
 	maxThrottleDelay = 100 * time.Millisecond
 )
 
-// set turns throttling on or off.
 func (t *writeThrottle) set(on bool) {
 	switch was := t.on.Swap(on); {
 	case on && !was:
@@ -158,7 +155,6 @@ func (t *writeThrottle) set(on bool) {
 	}
 }
 
-// addCredit records that the cleaner has freed n bytes.
 func (t *writeThrottle) addCredit(n block.ByteCount) {
 	t.progressCount.Add(1)
 	if t.on.Load() && t.credit.Add(int64(n)) > maxCredit {

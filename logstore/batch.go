@@ -59,7 +59,6 @@ func (b *batch) at(p format.PageNo) *format.BatchHeader {
 	return &format.BatchHeader{Page: p, HeaderPages: b.headerPages(), PayloadPages: b.payload}
 }
 
-// pages returns the length of the batch.
 func (b *batch) pages() format.PageNo { return format.PageNo(b.headerPages()) + b.payload }
 
 // add adds a record if the batch stays within room pages and its other limits. It reports whether
@@ -78,7 +77,8 @@ func (b *batch) add(it item, room format.PageNo, limit block.ByteCount) bool {
 	return true
 }
 
-// class returns the batch's writerClass, which decides whether it may use the space reserve.
+// class returns whether the batch counts as client data, which may not use the disk's space
+// reserve.
 func (b *batch) class() writerClass {
 	if b.payload > 0 && slices.ContainsFunc(b.items, func(it item) bool { return it.d.Type == format.TypeWrite || it.d.Type == format.TypeCopy }) {
 		return classClient
@@ -86,9 +86,8 @@ func (b *batch) class() writerClass {
 	return classControl
 }
 
-// shortPiece is the size of the largest payload that is copied next to its neighbors, so that the
-// disk gets fewer and longer buffers. Up to this size, a copy costs less than an extra buffer
-// (docs/reference/performance.md).
+// shortPiece is the largest payload that is copied next to its neighbors, so that the disk gets
+// fewer buffers. Up to this size, a copy costs less (docs/reference/performance.md).
 const shortPiece = 16 * block.KiB
 
 // encode fills in the batch's header pages and the list of buffers to write. The header and the
@@ -126,7 +125,6 @@ func (b *batch) encode(h *head, seq format.BatchSeq) {
 	hd.Encode(p)
 }
 
-// addBuffer appends p to the buffers to write.
 func (b *batch) addBuffer(p []byte) {
 	if len(p) > 0 {
 		b.iov = append(b.iov, p)
@@ -156,7 +154,6 @@ func (b *batch) alloc(n int) []byte {
 	return c.Bytes()
 }
 
-// release frees the buffers that encode has allocated.
 func (b *batch) release() {
 	for _, c := range b.buffers {
 		c.Release()

@@ -157,9 +157,8 @@ func (g *Segment) newestVersion(b block.Index) index.Found {
 }
 
 // Versions of a block are identified by LSN, never by checksum (rule L8). The index has LSNs only
-// for versions above the floor (the oldest readable LSN). For a version at or below the floor, the
-// LSN is read from the header of its batch. If that header is lost, the highest LSN that such a
-// version can have is used instead.
+// above the floor (the oldest readable LSN). An older version's LSN is read from its batch header
+// or, if that is lost, taken to be the highest that it can be.
 
 // VersionSpan identifies a version of a block to another copy of its group.
 type VersionSpan = chain.Span
@@ -171,7 +170,7 @@ type version struct {
 	// lsn is an LSN at which the version is current, at or above the LSN that wrote it. prev is the
 	// predecessor of the record at lsn, or equal to lsn if the record is unknown.
 	lsn, prev block.LSN
-	// copied is the highest LSN as of which the segment has copied an index leaf from a peer.
+	// copied is the highest LSN as of which the segment has copied blocks from a peer.
 	copied block.LSN
 }
 
@@ -227,8 +226,8 @@ func (g *Segment) readVersionLSN(v version) (version, error) {
 	return v, err
 }
 
-// confirmVersion checks that v, which was looked up at m.At, is the version that was asked for.
-// Error kinds: NotFound, Unavailable.
+// confirmVersion checks by LSN that v, the version of block b found at m.At, is the one that the
+// caller asked for. Error kinds: NotFound, Unavailable.
 func (g *Segment) confirmVersion(m chain.Match, b block.Index, v version) error {
 	if !v.At.HasData() {
 		return block.Errorf(block.NotFound, "block %d of segment %v holds no data at LSN %v", b, g.id, m.At)

@@ -11,13 +11,12 @@ import (
 )
 
 const (
-	// warmFor is how long after a read a segment's new records are still loaded into the page cache
-	// (warmed).
+	// warmFor is how long after a read a segment's new records are loaded into the page cache.
 	warmFor = 10 * time.Minute
 	// maxWarmBlocks is the length of the longest record that is warmed. Longer records are
 	// contiguous, so the disk reads them quickly.
 	maxWarmBlocks block.Count = 8
-	// warmPause lets appends accumulate, so that they are warmed in fewer and longer reads.
+	// warmPause lets appends accumulate, so that fewer and longer reads load them into the cache.
 	warmPause = 20 * time.Millisecond
 	// warmGap is the largest gap between two records that one read spans. It covers headers and a
 	// few blocks of other records.
@@ -26,14 +25,10 @@ const (
 	maxWarmRanges = 1024
 )
 
-// warmer loads new records into the page cache, for segments that are being read (KeepWarm).
-// Appends bypass the cache (O_DIRECT), but recently written data is often read next, because file
-// systems read back their own journals and inodes. A gateway normally reads from only one of a
-// group's six copies, so the warmer reads a sixth of the short writes, and does so in long reads.
-// Warming is only advice to the kernel, which ignores it when memory is short. Nothing depends on
-// it (docs/internals/log-store.md).
-//
-// The warmer is a goroutine that runs from Open to Close.
+// warmer is the goroutine that loads new records into the page cache, for segments that are being
+// read (KeepWarm). Appends bypass the cache, but file systems soon read back their journals and
+// inodes. A gateway reads from one of six copies, so the warmer rereads a sixth of the short
+// writes. Nothing depends on it. It runs from Open to Close.
 type warmer struct {
 	store *Store
 	wake  signal
@@ -112,7 +107,6 @@ func (w *warmer) run(stop <-chan struct{}) {
 	})
 }
 
-// warm asks the kernel to read all queued ranges.
 func (w *warmer) warm() {
 	w.mu.Lock()
 	ranges := w.mu.ranges

@@ -97,14 +97,14 @@ func (o opener) restoreFrom(m *ckpt.Manifest) (*restored, error) {
 	return nil, nil
 }
 
-// tailIntact reports whether all log files that a replay from the checkpoint positions at needs
-// exist.
+// tailIntact reports whether no log file is missing from the checkpoint's positions, at, onward.
 func tailIntact(parts []foundFile, at ckpt.Positions) bool {
 	hot, cold := byKind(parts)
 	return chained(hot, at.Hot.File) && chained(cold, at.Cold.File)
 }
 
-// chained reports whether the files of one log form an unbroken sequence, starting at from.
+// chained reports whether the log files from number from onward each name the previous one, so that
+// none is missing.
 func chained(parts []foundFile, from format.FileSeq) bool {
 	last, seen := from, from == 0
 	for _, p := range parts {
@@ -130,7 +130,6 @@ func (c *checkpointer) selectSlot(found []*ckpt.Manifest) {
 	}
 }
 
-// use makes m the current checkpoint.
 func (c *checkpointer) use(m *ckpt.Manifest, r *restored) {
 	c.selectSlot([]*ckpt.Manifest{m})
 	c.mu.durable, c.mu.covered = m.Generation, m.At
@@ -185,7 +184,7 @@ type restored struct {
 	files    map[format.FileSeq]*ckpt.File
 	segs     map[format.SegIndex]*Segment
 	// holes is set if log files after the checkpoint are missing. The replay then treats even a
-	// properly freed file as lost.
+	// file that the cleaner freed as lost.
 	holes bool
 }
 
@@ -338,7 +337,6 @@ type wantedLeaf struct {
 	blockmap.SavedLeaf
 }
 
-// want queues the saved leaves of g for loading.
 func (l *leafLoader) want(g *Segment, leaves []blockmap.SavedLeaf) {
 	for i := range leaves {
 		if leaves[i].Saved.Part != 0 {

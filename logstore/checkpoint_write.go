@@ -160,7 +160,6 @@ func (c *checkpointer) writeFile(name string, mode vfs.Mode, p []byte) error {
 	})
 }
 
-// wrote counts n bytes written for a checkpoint.
 func (c *checkpointer) wrote(n int) { c.store.stats.checkpoint.Add(uint64(n)) }
 
 // writeManifest overwrites the older of the two manifests.
@@ -203,7 +202,6 @@ func (c *checkpointer) removeUnreferenced() error {
 	return nil
 }
 
-// remove removes a checkpoint file, if it exists.
 func (c *checkpointer) remove(name string) error {
 	err := c.store.fs.Remove(c.store.file(name))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -326,9 +324,8 @@ func (c *snapshot) abandon() {
 	}
 }
 
-// state returns what a checkpoint saves of f, except for the spans (each segment's LSN range in f),
-// which are fetched when the state file is written. By then the spans may include later records.
-// That is harmless, because a replay adds those records again.
+// state returns what a checkpoint saves of f, except each segment's LSN range in f. Those are
+// fetched later, and may then include newer records, which a replay harmlessly adds again.
 func (f *logFile) state() ckpt.File {
 	f.mu.RLock()
 	defer f.mu.RUnlock()

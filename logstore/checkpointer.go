@@ -74,8 +74,7 @@ func (c *checkpointer) request() ckpt.Generation {
 	return c.mu.started + 1
 }
 
-// covers reports whether the current checkpoint includes all of log file f, so that no replay reads
-// f.
+// covers reports whether the current checkpoint includes all of f, so that no replay reads f.
 func (c *checkpointer) covers(f *logFile) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,8 +94,6 @@ func (c *checkpointer) expedite() {
 	c.urgent.notify()
 }
 
-// pauseBetweenWrites returns the pause between writes for a checkpoint with the given number of
-// index leaves.
 func pauseBetweenWrites(leaves int) time.Duration {
 	return min(ckptPause, ckptMaxPacing/time.Duration(1+leaves/ckpt.LeavesPerWrite))
 }
@@ -116,7 +113,6 @@ func (c *checkpointer) durable() ckpt.Generation {
 	return c.mu.durable
 }
 
-// begin assigns the next generation.
 func (c *checkpointer) begin() ckpt.Generation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,7 +138,6 @@ func (c *checkpointer) wanted() bool {
 	return c.mu.wanted
 }
 
-// retryLater renews the request after a checkpoint has failed.
 func (c *checkpointer) retryLater() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -207,9 +202,8 @@ func checkpointEvery(file, limit block.ByteCount) block.ByteCount {
 	return max(file, min(limit/32, 256*block.MiB))
 }
 
-// checkpointDue reports whether a checkpoint of cost bytes is worth writing. A checkpoint saves
-// replaying the logged bytes, written since the last checkpoint, and should be small compared to
-// them.
+// checkpointDue reports whether a checkpoint of cost bytes is small enough compared to logged, the
+// bytes written since the last one, which a restart would have to replay.
 func checkpointDue(logged, least, cost block.ByteCount) bool {
 	return logged >= least && (logged >= costShare*cost || logged >= max(longTail, shortShare*cost))
 }
@@ -250,9 +244,9 @@ func liveParts(parts []livePart, segs []*ckpt.Segment) []livePart {
 	return used
 }
 
-// partsToRewrite returns the leaf files whose index leaves the next checkpoint must write again, so
-// that the remaining files are at least half live, and not too many. The cost is amortized: each
-// rewritten leaf is paid for by a superseded leaf in the same file.
+// partsToRewrite returns the checkpoint files whose index leaves the next checkpoint must write
+// again, so that the remaining files are few and at least half live. A file is rewritten only once
+// more of it is obsolete than live, which bounds the extra writes.
 func partsToRewrite(parts []livePart) map[ckpt.Generation]bool {
 	rewrite := make(map[ckpt.Generation]bool)
 	var keep []livePart

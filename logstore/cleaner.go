@@ -26,7 +26,7 @@ import (
 type cleaner struct {
 	store *Store
 	wake  signal
-	// stuck is set when there is no free file to move blocks into.
+	// stuck is set when there is no free file to move live blocks into.
 	stuck atomic.Bool
 	// These fields belong to the cleaner's goroutine.
 	cold    coldLog
@@ -51,8 +51,8 @@ type emptiedFile struct {
 }
 
 const (
-	// cleanPollBusy is the cleaner's polling interval while it has something to wait for and
-	// clients are writing. cleanPollIdle applies while they are not.
+	// While the cleaner waits for something, it polls every cleanPollBusy if clients are writing,
+	// and otherwise every cleanPollIdle.
 	cleanPollBusy = 10 * time.Millisecond
 	cleanPollIdle = 100 * time.Millisecond
 	// historyKeep is how long a file without live blocks is kept if there is room. Peers that were
@@ -65,8 +65,7 @@ const (
 	cleanPollSlow = 10 * time.Second
 )
 
-// addDropped queues a dropped segment, so that the cleaner subtracts its blocks from the live
-// counts.
+// addDropped queues a deleted segment, so that its blocks stop counting as live.
 func (c *cleaner) addDropped(g *Segment) {
 	c.mu.Lock()
 	c.mu.dropped = append(c.mu.dropped, g)
@@ -131,7 +130,7 @@ func (c *cleaner) updateRoom() reclaim.Room {
 	return r
 }
 
-// refresh updates the throttle after a file has been taken or freed.
+// refresh decides again whether to throttle client writes, after a file was taken or freed.
 func (c *cleaner) refresh() {
 	free, _ := c.store.allocator.freeFiles()
 	c.mu.Lock()
@@ -142,7 +141,6 @@ func (c *cleaner) refresh() {
 	}
 }
 
-// isBehind reports whether the cleaner is behind the clients' writes.
 func (c *cleaner) isBehind(r reclaim.Room) bool {
 	return c.pacer.Owes(r, loaded(&c.store.stats.bytes))
 }
@@ -298,8 +296,8 @@ func (c *cleaner) empty(f *logFile, stop <-chan struct{}) bool {
 	return true
 }
 
-// cleaningFailed handles an error from cleaning f. If the disk is full, cleaning is retried when
-// something has changed.
+// cleaningFailed handles an error from cleaning f. On a full disk, cleaning resumes when a file is
+// freed, or after cleanRetry.
 func (c *cleaner) cleaningFailed(f *logFile, err error) {
 	kind := block.KindOf(err)
 	switch {

@@ -191,16 +191,11 @@ func appendMove(g *Segment, moves []move, r format.Logged, at format.Location, f
 	return append(moves, m)
 }
 
-// Once a batch's header is unreadable, the log no longer says what the batch holds. But as long as
-// the store stays open, or a checkpoint covers the batch, the indexes still locate all of the
-// batch's live blocks. So the cleaner empties that file before any other. It moves the blocks
-// according to the indexes, and logs again whatever else the batch may have held. A lost TRIM
-// cannot be logged again, so a rebuild without a checkpoint could bring trimmed data back. The
-// cleaner therefore logs a HYDRATE, which makes such a rebuild restart the segment empty (see
-// rebuild.reset).
-//
-// Rejected alternatives: keeping the file, which costs 256 MiB for one bad page; and logging a TRIM
-// of everything unallocated, which is most of a thin volume.
+// If a batch header is unreadable, the indexes still locate the batch's live blocks, as long as the
+// store stays open or a checkpoint covers the batch. So the cleaner empties that file first, going
+// by the indexes, and logs again whatever else the batch may have held. It cannot repeat a lost
+// TRIM, so an index rebuilt from the log alone could bring trimmed data back. It therefore logs a
+// HYDRATE record, which makes such a rebuild restart the segment empty (rebuild.reset).
 
 // salvageOne empties a file in which a scrub has found a damaged batch header. It returns false if
 // no such file can be emptied now.

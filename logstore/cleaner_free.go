@@ -8,16 +8,11 @@ import (
 	"github.com/sextantdisk/sextant/logstore/index"
 )
 
-// Rejected alternatives for freeing files: doing the moves as part of a checkpoint, which would
-// then hold payload; and listing freed files in the checkpoint, which nothing would read, because
-// after a replay the index leaves show which files are in use.
-
-// copyTombstones copies a file's tombstones (ZEROs, TRIMs, EPOCH_OPENs, HYDRATEs and COPYs of
-// zeroes) to the cold log, in case the index must be rebuilt without a checkpoint. A tombstone
-// above the segment's floor (the oldest readable LSN) is needed because the next record names it as
-// its predecessor. One below the floor is needed as long as other files hold older records of the
-// segment, which would otherwise bring wiped data back (trap T20). A HYDRATE is kept forever; see
-// rebuild.reset.
+// copyTombstones copies a file's tombstones (records without data, such as TRIMs) to the cleaner's
+// output log, in case the index must be rebuilt without a checkpoint. One above the segment's floor
+// (oldest readable LSN) is needed because the next record links to it. One below is needed while
+// other files hold older records, which would bring wiped data back (trap T20). A HYDRATE is kept
+// forever; see rebuild.reset.
 func (c *cleaner) copyTombstones(v *survey, f *logFile) error {
 	settled := make(map[*Segment]settledPart, len(v.segments))
 	for g := range v.segments {
@@ -64,8 +59,8 @@ func settledPartOf(g *Segment) settledPart {
 // has reports whether the record at l is at or below the floor, and no EPOCH_OPEN has annulled it.
 func (p settledPart) has(l block.LSN) bool { return l <= p.floor && !index.Annulled(p.opens, l) }
 
-// covered reports whether a later tombstone wipes every block that tombstone i does. That is true
-// for most tombstones that an earlier cleaning has copied.
+// covered reports whether a later ZERO or TRIM wipes every block that v.tombstones[i] wipes. That
+// is true for most of those that an earlier cleaning has copied.
 func (v *survey) covered(i int, p settledPart) bool {
 	m := &v.tombstones[i]
 	if !m.d.Wipes() {
@@ -84,22 +79,20 @@ func (v *survey) covered(i int, p settledPart) bool {
 // coveredLookahead limits the number of later tombstones that covered examines.
 const coveredLookahead = 256
 
-// oldestElsewhere returns the lowest LSN of g that is in a file other than f, or about to be
-// written to one.
+// oldestElsewhere returns g's lowest LSN that is in, or on its way to, a file other than f.
 func (c *cleaner) oldestElsewhere(g *Segment, f *logFile) block.LSN {
 	coming := block.LSN(g.inFlight.Load()) // read first: once it is cleared, the record is in a file
 	there, _ := c.store.spans.oldestElsewhere(f.header.Seq, g.idx)
 	return min(coming, there)
 }
 
-// free frees the emptied files. It logs again the control records that they held (see relog), logs
-// a FREE for each file, and removes the files from the store. It returns false if the files must
-// wait, because a segment was dropped in the meantime or there is no room.
+// free logs again what the emptied files held that still matters (see relog), logs a FREE record
+// for each, and removes them from the store. It returns false if they must wait, because a segment
+// was dropped in the meantime or there is no room.
 //
-// No replay needs these files. A replay starts from a checkpoint past them, so it does not read
-// them. That checkpoint may still point into them, but a record after its position moves or
-// replaces each such block: RELOCs and changes were durable before the index reflected them, and
-// the STATUS logged here has a floor at or above all discarded versions.
+// The checkpoint may still point into these files, but a later record moves or replaces each such
+// block: those records were durable before the index reflected them, and the STATUS record logged
+// here puts the oldest readable LSN at or above all discarded versions.
 func (c *cleaner) free() bool {
 	if len(c.emptied) == 0 {
 		return true
@@ -185,7 +178,6 @@ func (w *hotLog) freeRecord(n format.FileSeq) format.Descriptor {
 	return d
 }
 
-// noteFreed notes that a FREE of log file n is durable.
 func (w *hotLog) noteFreed(n format.FileSeq) {
 	if w.store.files.Load().find(n) != nil && !slices.Contains(w.freeing, n) {
 		w.freeing = append(w.freeing, n)

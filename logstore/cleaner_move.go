@@ -77,7 +77,7 @@ func mergeableMoves(moves []move) int {
 	return len(moves)
 }
 
-// mover copies blocks from one file to the cold log, with read-ahead.
+// mover copies live blocks from one file to the cleaner's output log, with read-ahead.
 type mover struct {
 	store *Store
 	file  *logFile
@@ -146,8 +146,7 @@ func (m *mover) fetch(moves []move) {
 	})
 }
 
-// consume waits until a moveRead has been read, adds its blocks to the cold batch, and reclaims its
-// buffer.
+// consume waits for t's read, adds its blocks to the cleaner's output, and reclaims its buffer.
 func (m *mover) consume(t *moveRead) error {
 	defer func() { m.idle = append(m.idle, t.buf) }()
 	<-t.read
@@ -186,7 +185,7 @@ func (m *mover) readEachBlock(moves []move, buf []byte) error {
 	return nil
 }
 
-// moveVerified adds the blocks of a move that match their checksums to the cold batch.
+// moveVerified adds the blocks of mv that match their checksums to the cleaner's output.
 func (m *mover) moveVerified(mv *move, p []byte) error {
 	from := 0
 	for i := range mv.count {
@@ -206,7 +205,6 @@ func (m *mover) moveVerified(mv *move, p []byte) error {
 	return m.moveRun(mv, p, from, mv.count)
 }
 
-// moveRun adds blocks [from, to) of a move to the cold batch.
 func (m *mover) moveRun(mv *move, p []byte, from, to int) error {
 	if from == to {
 		return nil
@@ -231,9 +229,8 @@ func (m *mover) flush() error {
 	return m.store.cleaner.cold.flush()
 }
 
-// pace pauses the cleaner after it has moved a chunk that frees the given number of bytes. The
-// pause lasts until clients have written enough to make more cleaning due, or have gone idle.
-// Cleaning thus keeps pace with the clients, in small steps. pace returns false if the store is
+// pace pauses the cleaner after a move that frees the given number of bytes, until clients have
+// written enough to make more cleaning due, or have gone idle. It returns false if the store is
 // closing.
 func (c *cleaner) pace(freed float64, stop <-chan struct{}) bool {
 	s := c.store

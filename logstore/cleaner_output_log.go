@@ -6,9 +6,8 @@ import (
 	"github.com/sextantdisk/sextant/logstore/reclaim"
 )
 
-// coldBatch limits the payload of a cold batch. It is small, so that a client's flush does not wait
-// long for it. The limit is the number of single-block RELOCs whose descriptors fit in two header
-// pages.
+// coldBatch limits the payload of one write by the cleaner, so that a client's flush does not wait
+// long for it. It is as many separately moved blocks as two header pages can describe.
 const coldBatch = coldBatchBlocks * format.PageSize
 
 const (
@@ -37,13 +36,10 @@ func coldBlocks(h *format.FileHeader) int {
 	return int(n)
 }
 
-// coldLog is a store's second log. The cleaner moves blocks there, to keep them apart from client
-// writes, which are shorter-lived. It has its own files, batch numbers and flushes, and belongs to
-// the cleaner.
-//
-// It holds RELOC records, and copies of records without payload (ZERO, TRIM, EPOCH_OPEN) from
-// cleaned files that were the last evidence that older records are obsolete. These copies matter
-// only when the index is rebuilt from the log alone. A replay from a checkpoint skips them.
+// coldLog is a store's second log, with its own files, batch numbers and flushes. The cleaner owns
+// it, and moves live blocks there (RELOC records) to keep them apart from shorter-lived client
+// writes. It also holds copies of ZERO, TRIM and EPOCH_OPEN records from cleaned files, which only
+// an index rebuild without a checkpoint needs.
 type coldLog struct {
 	store *Store
 	head  head
@@ -53,7 +49,7 @@ type coldLog struct {
 	// moving is how often the blocks now being moved have been moved, including this time. The next
 	// cold file is meant for blocks with that count.
 	moving reclaim.Moves
-	// needsSyncMark is set if anything has been written since the last SYNCMARK.
+	// needsSyncMark is set if writeSyncMark has not run since the last write.
 	needsSyncMark bool
 }
 
@@ -110,8 +106,7 @@ func (c *coldLog) checkFatal(err error) error {
 	return err
 }
 
-// apply updates the indexes for the blocks that are still at their source location, and
-// advances the head.
+// apply points the indexes at the moved blocks, except those overwritten in the meantime.
 func (c *coldLog) apply() {
 	b, h := &c.batch, &c.head
 	at := h.next + format.PageNo(b.headerPages())
@@ -187,8 +182,7 @@ func (c *coldLog) openFileMoves() reclaim.Moves {
 	return c.head.file.moved
 }
 
-// fits returns how many blocks of a RELOC that is too long for the rest of the file still fit
-// there.
+// fits returns how many of the moved blocks in it fit in the rest of the file, or 0 if all do.
 func (c *coldLog) fits(it *item) int {
 	header := 1 + format.PageNo(it.d.Size()/format.PageSize) // the header may grow by this many pages
 	left := c.head.room() - min(c.head.room(), c.batch.pages()+header)
@@ -198,7 +192,7 @@ func (c *coldLog) fits(it *item) int {
 	return int(left)
 }
 
-// slice returns a RELOC for blocks [from, to) of the item.
+// slice returns the part of a block move (a RELOC record) that covers its blocks [from, to).
 func (it *item) slice(from, to int) item {
 	c := *it
 	c.d.Block, c.d.Count, c.d.Source = it.d.Block+uint32(from), uint32(to-from), it.d.Source.Plus(from)
@@ -209,8 +203,7 @@ func (it *item) slice(from, to int) item {
 	return c
 }
 
-// writeSyncMark ends a round of cleaning with a SYNCMARK, which proves that the moved blocks were
-// durable (trap T14).
+// writeSyncMark appends an empty record, which proves that the moves were durable (trap T14).
 func (c *coldLog) writeSyncMark() error {
 	if err := c.add(item{d: format.Descriptor{Type: format.TypeSyncMark}}); err != nil {
 		return err

@@ -25,8 +25,7 @@ const (
 	DefaultFileSize = format.MaxFileSize
 	// MinFileSize is for tests: two header pages and a few small batches.
 	MinFileSize = 64 * block.KiB
-	// MaxBatch and DefaultBatch are the maximum and default limits on the payload of one group
-	// commit.
+	// MaxBatch and DefaultBatch are the maximum and default payload of one group commit.
 	MaxBatch     = 16 * block.MiB
 	DefaultBatch = 4 * block.MiB
 	// DefaultSpares is the default number of cleaned files that are kept for reuse.
@@ -76,8 +75,7 @@ type Config struct {
 	// manual keeps the zeroer, cleaner, checkpointer, footerWriter and warmer from running on their
 	// own, and nothing waits for them. It is for tests and for Rebuild.
 	manual bool
-	// footerFrom overrides the constant footerFrom if it is not 0. It is for tests, whose files are
-	// small.
+	// footerFrom, if not 0, overrides the constant footerFrom. It is for tests with small files.
 	footerFrom format.PageNo
 	Clock      clock.Clock
 	Logger     *slog.Logger

@@ -93,8 +93,7 @@ const (
 	fullLowest = 85 // percent; the lowest limit, however few files there are
 )
 
-// bytes returns the live bytes at which level l starts, given the usable capacity and the file
-// size.
+// bytes returns the live bytes at which level l starts, for a usable capacity and file size.
 func (s *spaceLimits) bytes(l SpaceLevel, usable, file block.ByteCount) block.ByteCount {
 	limit := usable * s[l] / 100
 	if l == SpaceFull {
@@ -143,14 +142,12 @@ const (
 )
 
 const (
-	// reserveFiles is the number of files that only the cleaner and control records may use, on a
-	// disk with many files.
+	// reserveFiles is the number of free log files that client data may not use.
 	reserveFiles = 4
 	// On a disk with few files, the reserve is at most 1/reserveShare of them.
 	reserveShare = 8
 )
 
-// reserveOf returns how many of a store's files are reserved.
 func reserveOf(files int) int { return min(reserveFiles, files/reserveShare) }
 
 // mayTake reports whether a writer of class c may take a log file, given the number of free files
@@ -167,7 +164,6 @@ func (c writerClass) mayTake(free, reserve int) bool {
 	return free > 0
 }
 
-// spaceInputs holds the inputs from which a Space is computed.
 type spaceInputs struct {
 	capacity block.ByteCount
 	fileSize block.ByteCount
@@ -176,7 +172,6 @@ type spaceInputs struct {
 	limits   spaceLimits
 }
 
-// space computes the Space. was is the previous level.
 func (in spaceInputs) space(was SpaceLevel) Space {
 	s := Space{Capacity: in.capacity, Live: in.live, Dead: in.written - min(in.written, in.live), PlaceUpTo: int(in.limits[SpaceNoSegments])}
 	if n := reserveOf(int(in.capacity / in.fileSize)); n > 0 {
@@ -250,7 +245,6 @@ func (a *indexAccounts) Add(l format.Location, n int) bool {
 	return true
 }
 
-// Weigh records how much memory the index now uses.
 func (a *indexAccounts) Weigh(now block.ByteCount) {
 	if now != a.memory && a.counts != nil {
 		a.counts.memory.Add(int64(now) - int64(a.memory))

@@ -93,8 +93,7 @@ type Ticket struct {
 	steps []step
 	one   [1]step         // backing array for the common case of one step
 	bytes block.ByteCount // total payload
-	// housekeeping marks the store's housekeeping records, which are valid wherever they appear in
-	// the log.
+	// housekeeping marks the cleaner's records, which are valid anywhere in the log.
 	housekeeping bool
 
 	// at is the next record to write: record at.rec of steps[at.step]. from is the value that at
@@ -123,8 +122,7 @@ func (s *step) len() int {
 	return len(s.recs)
 }
 
-// internalRecord is a record other than WRITE, ZERO, TRIM or EPOCH_OPEN, with its descriptor and
-// payload.
+// internalRecord is a record other than WRITE, ZERO, TRIM or EPOCH_OPEN.
 type internalRecord struct {
 	d          format.Descriptor
 	sums       []block.Sum
@@ -139,8 +137,8 @@ const (
 	// maxQueued limits the bytes in the log's queue. Callers have their own limits, and this one
 	// catches a caller whose limit is broken.
 	maxQueued = 4 * block.GiB
-	// maxOffPath limits the number of a segment's records that are not on its chain: pending
-	// records, which lack a predecessor, and annulled records.
+	// maxOffPath limits a segment's records that reads cannot see: those that lack a predecessor,
+	// and those that a later gateway has discarded.
 	maxOffPath = 1 << 20
 	// maxYields and maxYieldTime limit how long the goroutine that is about to write a batch waits
 	// for other writers to join it: a few microseconds if no other goroutine is runnable, and not
@@ -149,7 +147,6 @@ const (
 	maxYieldTime = 100 * time.Microsecond
 )
 
-// payload returns the total size of s's payloads.
 func (s *step) payload() (n block.ByteCount) {
 	for i := range s.recs {
 		n += block.ByteCount(len(s.recs[i].Payload))
@@ -231,7 +228,6 @@ func (s *Store) step(op *Op) (step, error) {
 	return step{seg: op.Segment, recs: op.Records}, nil
 }
 
-// enqueue adds t to the queue, or fails it.
 func (s *Store) enqueue(t *Ticket) *Ticket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,11 +259,8 @@ func (s *Store) closedLocked(t *Ticket) error {
 }
 
 // Wait returns when all of t is durable and readable. In the meantime the caller may write and
-// flush for others. The first waiter becomes the leader: it writes and flushes what is queued on
-// its own goroutine, and hands over to the next waiter when its own ticket is done. So a single
-// writer needs no handover, and many writers share a flush. Before it leads again right after a
-// batch of many writers, a leader yields to the writers it just woke. Otherwise it would flush its
-// one record alone, and they would arrive just afterward and have to wait for that flush.
+// flush for others: the first waiter writes everything that is queued, and hands over to the next
+// waiter when its own ticket is done (docs/internals/log-store.md, "Batches").
 //
 // After an error the outcome is unknown: all or part of t may be present after the next Open. Error
 // kinds: Invalid, NoSpace (the store keeps working), ReadOnly, Unavailable (the store has failed),
@@ -321,7 +314,6 @@ func (w *hotLog) yieldToWriters(woken int) {
 	}
 }
 
-// wakeChans is a pool of empty channels without senders.
 var wakeChans = sync.Pool{New: func() any { return make(chan wakeReason, 1) }}
 
 // wakeReason is a message to a goroutine that is waiting for a ticket.
@@ -381,7 +373,6 @@ func (w *hotLog) promoteLocked() {
 	}
 }
 
-// configRecord returns a CONFIG record for g.
 func (g *Segment) configRecord(config []byte, flags uint8) (*internalRecord, error) {
 	if len(config) > format.MaxConfigBytes {
 		return nil, block.Errorf(block.Invalid, "segment configuration of %d bytes is longer than %d bytes", len(config), format.MaxConfigBytes)
@@ -399,8 +390,7 @@ func (g *Segment) configRecord(config []byte, flags uint8) (*internalRecord, err
 	return rec, nil
 }
 
-// alignedPages returns n zeroed, page-aligned pages from the Go heap. It is meant for few and small
-// buffers.
+// alignedPages returns n zeroed, page-aligned pages from the Go heap, for rare and small uses.
 func alignedPages(n int) []byte {
 	raw := make([]byte, (n+1)*format.PageSize)
 	skip := int(-uintptr(unsafe.Pointer(&raw[0])) % vfs.DirectAlign)

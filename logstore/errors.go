@@ -24,14 +24,12 @@ type transientError struct{ error }
 
 func (p transientError) Unwrap() error { return p.error }
 
-// isTransient reports whether err is transient. Such an error says nothing about the disk, and a
-// retry may soon succeed.
+// isTransient reports whether err is a shortage of descriptors or memory, so a retry may succeed.
 func isTransient(err error) bool {
 	var p transientError
 	return errors.As(err, &p)
 }
 
-// onlyTransient returns err if it is transient, and nil otherwise.
 func onlyTransient(err error) error {
 	if isTransient(err) {
 		return err

@@ -69,7 +69,6 @@ func (a *allocator) refreshLimit() {
 	a.mu.limit = limit
 }
 
-// limit returns the space that log files may use.
 func (a *allocator) limit() block.ByteCount {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -128,8 +127,7 @@ func (a *allocator) adoptSpare(name string, n uint32, size block.ByteCount) {
 	a.mu.nextNew = max(a.mu.nextNew, n)
 }
 
-// head is the file that a log appends batches to. Only the goroutine that is writing the log's
-// current batch may use it.
+// head is the file that a log appends to. Only the goroutine writing the current batch uses it.
 type head struct {
 	file     *logFile
 	writer   vfs.File
@@ -154,8 +152,7 @@ func (h *head) room() format.PageNo {
 	return left - min(left, h.file.header.FooterRoom(h.footer.size())+footerSlack)
 }
 
-// plain reports whether the file cannot hold encrypted blocks, because it was started before the
-// store had any.
+// plain reports whether the file's format has no room for the nonces and tags of encrypted blocks.
 func (h *head) plain() bool { return h.file != nil && !h.file.header.Seals() }
 
 // position returns the head's position in the log, given the number of its last batch.
@@ -213,7 +210,6 @@ func (a *allocator) admit(h *head, class writerClass) error {
 	return nil
 }
 
-// nextFileSeq assigns the number of a new file.
 func (a *allocator) nextFileSeq() format.FileSeq {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -221,7 +217,6 @@ func (a *allocator) nextFileSeq() format.FileSeq {
 	return a.mu.lastSeq
 }
 
-// noteFileSeq records that seq is or was in use.
 func (a *allocator) noteFileSeq(seq format.FileSeq) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -303,8 +298,7 @@ func (a *allocator) take() (newFile, error) {
 	return a.reserve()
 }
 
-// reserve counts a new file of full length against the capacity, without creating the file. Error
-// kind: NoSpace.
+// reserve counts a new file against the capacity, without creating it. Error kind: NoSpace.
 func (a *allocator) reserve() (newFile, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -316,8 +310,7 @@ func (a *allocator) reserve() (newFile, error) {
 	return newFile{name: format.FileName(format.NewPrefix, a.mu.nextNew), source: fromScratch, pages: format.PageNo(a.fileSize / format.PageSize)}, nil
 }
 
-// discard undoes reserve, and removes the file if it exists. If that fails, the next Open removes
-// it.
+// discard undoes reserve, and removes the file. If that fails, the next Open removes it.
 func (a *allocator) discard(b newFile) {
 	a.unaccount(a.fileSize)
 	_ = a.fs.Remove(path.Join(a.dir, b.name))
@@ -348,8 +341,7 @@ func (a *allocator) setNext(b *newFile) {
 	a.mu.next = b
 }
 
-// removeSpare removes the prepared file or a spare, to make room for something else. It returns
-// false if there is none.
+// removeSpare deletes an unused log file to make room. It returns false if there is none.
 func (a *allocator) removeSpare() bool {
 	b := a.takeNext()
 	if b == nil {
@@ -363,7 +355,6 @@ func (a *allocator) removeSpare() bool {
 	return a.fs.Remove(path.Join(a.dir, b.name)) == nil
 }
 
-// prepared returns the file that was prepared in advance, or nil.
 func (a *allocator) prepared() *newFile {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -474,13 +465,11 @@ func writeHeader(w vfs.File, h *format.FileHeader, name string) error {
 	return flushError(w.SyncMeta(), "syncing", name)
 }
 
-// recycle turns unneeded log files into spares. It removes a file instead if there are enough
-// spares, or if its length is not the current file size. The new names are durable before the files
-// are reused.
+// recycle keeps unneeded log files as spares, or removes them if there are enough or their length
+// is not the current file size. The new names are durable before the files are reused.
 //
-// A spare keeps its old contents. Every frame names its file, nonce and page, so an old frame
-// cannot be mistaken for a new one. And because the spare's blocks are already written, appending
-// to it needs no journal commit.
+// A spare keeps its old contents, so appending to it needs no journal commit. Every batch names its
+// file, nonce and page, so an old one cannot be mistaken for a new one.
 func (a *allocator) recycle(files ...*logFile) error {
 	spares := make([]string, len(files))
 	for i, f := range files {

@@ -14,8 +14,7 @@ const (
 	// footerFrom is the length in pages of the smallest file that gets a footer, unless a test
 	// overrides it. For a smaller file it is just as fast to read the batch headers.
 	footerFrom = format.PageNo(4 * block.MiB / format.PageSize)
-	// footerSlack is the number of pages that are kept free for the footer's copy of the last batch
-	// header.
+	// footerSlack is the number of pages kept free for the footer's copy of the last batch header.
 	footerSlack = 8
 )
 
@@ -51,13 +50,12 @@ func tryFooter(f *logFile, r vfs.File) (*format.Footer, error) {
 	return &t, nil
 }
 
-// footerBuilder collects the batch headers of a head file, for its footer.
+// footerBuilder collects the batch headers of the file being written, to repeat them at its end.
 type footerBuilder struct {
 	from    format.PageNo // headers before this page must still be read from the file
 	p       []byte
 	batches int
-	// none is set if the file gets no footer, because the file is short or the footer would take
-	// too much of it.
+	// none is set if the file gets no footer, because it is short or mostly headers.
 	none bool
 }
 
@@ -74,7 +72,6 @@ func (fb *footerBuilder) size() int {
 // headerBytesPerPage is the estimated number of used header bytes per page of a batch.
 const headerBytesPerPage = 64
 
-// add appends the header of a durable batch.
 func (fb *footerBuilder) add(p []byte, file *format.FileHeader) {
 	if fb.none {
 		return
@@ -108,8 +105,8 @@ func (a *allocator) writeFooter(f *logFile, fb footerBuilder) error {
 	})
 }
 
-// footerWriter is the goroutine that writes the footers of sealed files. It runs from Open to
-// Close. A file gets no footer if it is still queued at Close, or if the disk has no room for one.
+// footerWriter is the goroutine that writes a footer (a copy of all batch headers) to each closed
+// log file, from Open to Close. A file gets none if it is queued at Close, or the disk is full.
 type footerWriter struct {
 	store *Store
 	wake  signal
@@ -155,7 +152,6 @@ func (w *footerWriter) run(stop <-chan struct{}) {
 	w.wake.serve(stop, func() { w.work(stop) })
 }
 
-// work writes the footers of all queued files.
 func (w *footerWriter) work(stop <-chan struct{}) {
 	for t, ok := w.next(); ok; t, ok = w.next() {
 		w.write(t, stop)
@@ -179,8 +175,8 @@ func (w *footerWriter) write(t pendingFooter, stop <-chan struct{}) {
 	}
 }
 
-// sealLast makes sure that the last sealed hot file gets a footer, even if the power failed before
-// it was written. That footer may be the only evidence that another file follows.
+// sealLast makes sure that the log's last closed file gets its footer, even if the power failed
+// before that was written. The footer may be the only evidence that another file follows.
 func (o opener) sealLast() {
 	if o.store.hot.head.file == nil {
 		return // the disk is full, so there is no next file yet

@@ -17,7 +17,7 @@ const (
 	longBatch = 64
 )
 
-// frameReader decodes the frames of one log file.
+// frameReader decodes the frames (batch headers) of one log file.
 type frameReader struct {
 	file *logFile
 	// reader is the file's cached descriptor, or one that bypasses the page cache. Through the
@@ -105,8 +105,7 @@ func (rd *frameReader) findNext(at format.PageNo, after format.BatchSeq) (format
 	return 0, false, nil
 }
 
-// payload calls fn for each of n pages starting at at, until fn returns false. It reads a window at
-// a time.
+// payload calls fn for each of n pages starting at at, until fn returns false.
 func (rd *frameReader) payload(at format.PageNo, n int, fn func(p []byte, i int) bool) error {
 	for i := range n {
 		p, err := rd.window(at+format.PageNo(i), 1)

@@ -12,9 +12,8 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// statusEvery is how many of a segment's records may fall to or below its floor (the oldest
-// readable LSN) before a STATUS is added to the segment's next batch. The STATUS logs the floor, so
-// that a replay raises it too.
+// statusEvery is how many records a segment's oldest readable LSN may pass before its new value is
+// logged in a STATUS record, so that a replay raises it too.
 const statusEvery = 512
 
 // hotLog is the log that clients, peers and the store itself write to. All of its fields belong to
@@ -142,8 +141,8 @@ func (w *hotLog) addInternal(g *Segment, rec *internalRecord, room format.PageNo
 	return w.batch.add(it, room, w.store.cfg.MaxBatchBytes)
 }
 
-// relogConfig logs g's current configuration again, unless this batch already has a CONFIG for g.
-// That CONFIG may be newer, and a configuration must never be logged after a newer one.
+// relogConfig logs g's configuration again, unless this batch already has one for g. That one may
+// be newer, and a configuration must never be logged after a newer one.
 func (w *hotLog) relogConfig(g *Segment, rec *internalRecord, room format.PageNo) bool {
 	if slices.ContainsFunc(w.batch.items, func(it item) bool { return it.seg == g && it.d.Type == format.TypeConfig }) {
 		return true
@@ -155,7 +154,7 @@ func (w *hotLog) relogConfig(g *Segment, rec *internalRecord, room format.PageNo
 	return w.batch.add(item{seg: g, d: now.d, sums: now.sums, payload: now.payload, internal: now}, room, w.store.cfg.MaxBatchBytes)
 }
 
-// addStatuses adds a STATUS for each segment whose state has changed, leaving room for a SYNCMARK.
+// addStatuses logs the LSNs and epoch of each changed segment, leaving room for one more record.
 func (w *hotLog) addStatuses(room format.PageNo) {
 	w.needStatus = slices.DeleteFunc(w.needStatus, func(g *Segment) bool { return g.dropped.Load() })
 	for _, g := range w.needStatus {
@@ -226,8 +225,7 @@ func (s *Store) writeBatch(b *batch, h *head, seq format.BatchSeq) (took time.Du
 	return s.cfg.Clock.Now().Sub(start), nil
 }
 
-// flushesLater reports whether a mutant (a bug injected by tests) defers this batch's flush and
-// acknowledgement to the next batch.
+// flushesLater reports whether a bug injected by tests defers this batch's flush to the next.
 func (w *hotLog) flushesLater() bool {
 	return mutant.On(mutant.OverlappingBatches) && len(w.batch.items)%2 == 1
 }
@@ -300,8 +298,8 @@ func (w *hotLog) apply() {
 	}
 }
 
-// settleStatuses clears the needsStatus flag of the segments whose STATUS was in a SYNCMARK batch,
-// and notifies the syncMarker if another SYNCMARK is needed.
+// settleStatuses notes which segments had their state logged by this batch, if it ended with a
+// SYNCMARK (the record written when the log goes idle), and schedules another SYNCMARK if needed.
 func (w *hotLog) settleStatuses() {
 	if !w.batch.hasSyncMark {
 		w.store.syncMarker.noteBatch()
@@ -346,7 +344,6 @@ func (w *hotLog) completeTickets(err error) []chan wakeReason {
 	return w.waiters
 }
 
-// compactLocked removes finished tickets from the backlog.
 func (w *hotLog) compactLocked() {
 	w.backlog = slices.DeleteFunc(w.backlog, func(t *Ticket) bool { return t.done })
 }
@@ -410,8 +407,8 @@ func (s *Store) removeFile(f *logFile) {
 	s.spans.forget(f.header.Seq)
 }
 
-// syncMarkIdle is how long the log must be idle before a SYNCMARK is written. Like any later batch,
-// the SYNCMARK proves that the batch before it was durable (trap T14).
+// syncMarkIdle is how long the log must be idle before a SYNCMARK is written: an empty record that,
+// like any later batch, proves that the batch before it was durable (trap T14).
 const syncMarkIdle = 50 * time.Millisecond
 
 // syncMarker is the goroutine that writes a SYNCMARK when the log goes idle. It runs from Open to
@@ -433,7 +430,6 @@ func (m *syncMarker) noteBatch() {
 	}
 }
 
-// noteSyncMark records a SYNCMARK. more says that another one is needed.
 func (m *syncMarker) noteSyncMark(more bool) {
 	m.count.Add(1)
 	m.needed.Store(more)

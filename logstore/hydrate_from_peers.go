@@ -159,7 +159,6 @@ func (g *Segment) Hydrate(cut block.LSN) error {
 	return nil
 }
 
-// hydrateRecord returns a HYDRATE record with the content m.
 func (g *Segment) hydrateRecord(m hydration.Mark) format.Descriptor {
 	return format.Descriptor{Seg: g.idx, Type: format.TypeHydrate, LSN: m.LSN, Count: m.Copies, Block: uint32(m.Round)}
 }
@@ -195,10 +194,8 @@ func (g *Segment) Leaves(after block.LSN, first block.Index, limit int) (cut blo
 	return x.Chain.Floor(), marks, nil
 }
 
-// settleCopied raises the floor (the oldest readable LSN) to the highest LSN as of which an index
-// leaf was copied from a peer, once the segment is complete up to there (R21). That LSN was a
-// peer's floor, and no read below it is served. Normally a gateway raises the floor, but a gateway
-// may be unable to open the group until another peer has copied these leaves from here.
+// settleCopied raises the oldest readable LSN to that of the newest blocks copied from peers, once
+// the segment has all records up to there. It must not wait for a gateway to do so (R21).
 func (g *Segment) settleCopied() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -17,29 +17,8 @@ import (
 )
 
 // rebuild reconstructs the indexes from the logs alone, when files have been cleaned and no
-// checkpoint describes what they held. The remaining records are no longer in log order, so they
-// are combined by LSN:
-//
-//	first pass   finds the segments, the floor of each (its last STATUS),
-//	                       the annulled records (EPOCH_OPENs) and the freed files
-//	                       (FREEs). It is repeated if a later SEAL shows that it
-//	                       read past the end of a file
-//	second pass   takes, for each block, the highest record up to the
-//	                       floor that was not annulled, and all records above the
-//	                       floor, in any order
-//
-// That is enough because of what cleaning leaves in the log. Every block that an index pointed to
-// is in a RELOC with the LSNs of its record. All tombstones above the floor are copied, and so are
-// those below it that still hide something. Each freed file is followed by a STATUS whose floor is
-// above everything discarded with the file, and by the CONFIGs and DROPs that it held.
-//
-// This holds only if nothing is damaged, because a missing batch below the floor would leave no
-// trace. So damage aborts a rebuild, and the logs are replayed as they are. The chains then end at
-// the first missing record, and the segments report that they are damaged.
-//
-// Rejected alternatives: a third checkpoint, because the bug or mistake that destroyed two would
-// destroy it too; and a list of all files in each FREE, because their count already shows that one
-// is missing.
+// checkpoint describes what they held. Cleaning has reordered the records, so they are combined by
+// LSN, in two passes. Damage aborts it (docs/internals/log-store.md, "Rebuilding the index").
 type rebuild struct {
 	store     *Store
 	hot, cold []foundFile
@@ -104,10 +83,9 @@ func (o opener) tryRebuild(hot, cold []foundFile, r *replay) (done, holes bool, 
 	return true, false, nil
 }
 
-// firstPass runs the first pass. A file may have a torn batch after its end: an earlier recovery
-// rejected the batch but did not erase it. If the next file has been freed, only a SEAL in a later
-// file gives the end. By the time the pass reaches that SEAL, it has accepted records that are not
-// part of the log: configurations, DROPs, even FREEs. In that case the pass starts over.
+// firstPass runs the first pass. A file may have a torn batch after its end, which an earlier
+// recovery rejected but did not erase. If the next file has been freed, only a later SEAL record
+// gives that end. The pass has accepted the torn batch's records by then, so it starts over.
 func (o opener) firstPass(hot, cold []foundFile) (*rebuild, error) {
 	ends := map[format.FileSeq]format.PageNo{}
 	for {
@@ -125,7 +103,6 @@ func (o opener) firstPass(hot, cold []foundFile) (*rebuild, error) {
 	}
 }
 
-// parts returns all files, those of the hot log first.
 func (b *rebuild) parts() []foundFile { return slices.Concat(b.hot, b.cold) }
 
 // overran reports whether the pass has read past the end of a file.
@@ -150,7 +127,6 @@ func (b *rebuild) walk(v visitor) error {
 	return err
 }
 
-// noteDamage records d, if it is the first damage found.
 func (b *rebuild) noteDamage(d Damage) {
 	if !b.damaged {
 		b.damaged, b.damage = true, d
@@ -184,11 +160,9 @@ func (b *rebuild) evaluate() {
 	}
 }
 
-// reset marks a segment as damaged and empties it, so that it is copied from peers again in full.
-// It is for segments that have copied index leaves from peers before. A copied leaf is as of a
-// peer's LSN, and a block's record no longer shows that LSN once the cleaner has moved the block.
-// So the rebuild cannot distinguish records that are newer than the leaf from records that the leaf
-// already includes.
+// reset empties a segment that once copied blocks from peers, and marks it as damaged, so that it
+// is copied again in full. Once the cleaner has moved a copied block, the log no longer shows its
+// LSN, so the rebuild cannot tell which records are newer than the block.
 func (b *rebuild) reset(m *rebuiltSegment) {
 	b.store.cfg.Logger.Error("a segment that was copied from peers cannot be rebuilt from the log; it starts empty and will be copied again", "segment", m.g.id)
 	b.store.emptied = append(b.store.emptied, m.g.id)
@@ -197,7 +171,8 @@ func (b *rebuild) reset(m *rebuiltSegment) {
 	m.floor, m.opens, m.head = 0, nil, 0
 }
 
-// settleOpens keeps only the EPOCH_OPENs at or below the floor that no later one has annulled.
+// settleOpens keeps only the gateway takeovers (EPOCH_OPEN records) that are final: those at or
+// below the oldest readable LSN that no later takeover has discarded.
 func (m *rebuiltSegment) settleOpens() {
 	slices.SortFunc(m.opens, func(a, b index.Opening) int { return cmp.Compare(b.LSN, a.LSN) })
 	var kept []index.Opening
@@ -211,8 +186,7 @@ func (m *rebuiltSegment) settleOpens() {
 	m.opens = kept
 }
 
-// abandon abandons the rebuild in favor of the replay r. r receives only the page at which each
-// file ended.
+// abandon gives up in favor of the plain replay r, which learns only where each file ended.
 func (b *rebuild) abandon(r *replay) {
 	for _, p := range b.parts() {
 		if p.file != nil {
@@ -233,7 +207,7 @@ func (b *rebuild) handOver(r *replay) {
 	}
 }
 
-// freedFiles collects the information from FREE and SEAL records.
+// freedFiles collects what the log says about the files that the cleaner has freed.
 type freedFiles struct {
 	files map[format.FileSeq]bool
 	// ends maps a file whose successor was freed to the page at which the file ended.
@@ -265,7 +239,6 @@ func (f *freedFiles) missing(parts []foundFile) int {
 	return n
 }
 
-// coldLost returns the Damage for a cold log that ends too early.
 func coldLost(last format.FileSeq) Damage {
 	return Damage{Kind: DamageFile, File: "the cold log file after " + format.LogName(last)}
 }
@@ -313,8 +286,7 @@ func Rebuild(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (sum Rebuil
 	return rebuildOnce(fsys, dir, disk, cfg)
 }
 
-// rebuildOnce opens the log without its checkpoints, and writes a new one unless cfg.ReadOnly is
-// set.
+// rebuildOnce opens the log without its checkpoints, and writes one unless cfg.ReadOnly is set.
 func rebuildOnce(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (sum Rebuilt, err error) {
 	cfg.manual = true
 	ticks := cmp.Or(cfg.Clock, clock.Real())

@@ -48,7 +48,6 @@ func (o firstPassVisitor) batch(f *logFile, fr *format.Frame, rd *frameReader) e
 	return nil
 }
 
-// segment returns the segment numbered seg, creating it if necessary.
 func (b *rebuild) segment(seg format.SegIndex) *rebuiltSegment {
 	m := b.segs[seg]
 	if m == nil {
@@ -189,7 +188,7 @@ func (m *rebuiltSegment) addRecent(d *format.Descriptor, sums []block.Sum, loc f
 	}
 }
 
-// relocate applies a RELOC to the record's blocks.
+// relocate applies a move by the cleaner (a RELOC record) to the record's blocks.
 func (f *partialRecord) relocate(d *format.Descriptor, sums []block.Sum, to format.Location) {
 	for i, sum := range sums {
 		b, from := block.Index(d.Block)+block.Index(i), d.Source.Plus(i)
@@ -225,7 +224,6 @@ func (f *partialRecord) version() (v index.Version, ok bool) {
 	return v, true
 }
 
-// buildIndexes builds the indexes after the second pass.
 func (b *rebuild) buildIndexes() {
 	for _, m := range b.segs {
 		if b.damaged {

@@ -227,7 +227,6 @@ func (v *inspection) file(f *logFile, bad int) error {
 	return call(v.File, info)
 }
 
-// call calls fn unless it is nil.
 func call[T any](fn func(T) error, what T) error {
 	if fn == nil {
 		return nil
@@ -271,7 +270,6 @@ func (v *inspection) batch(f *logFile, fr *format.Frame, rd *frameReader) error 
 	return nil
 }
 
-// describeRecord converts a record to its readable form.
 func describeRecord(d *format.Descriptor, sums []block.Sum, at format.PageNo, rd *frameReader) (RecordInfo, error) {
 	info := RecordInfo{Type: d.Type.String(), Segment: int(d.Seg), Flags: int(d.Flags)}
 	if d.Payload() > 0 {
@@ -457,8 +455,7 @@ func (c *slotInfo) contents(r *restored) {
 	}
 }
 
-// chooseCheckpoint determines which checkpoint Open would start from. all must be sorted newest
-// first.
+// chooseCheckpoint marks the checkpoint that Open would start from. all is sorted newest first.
 func chooseCheckpoint(all []slotInfo, parts []foundFile) (infos []CheckpointInfo) {
 	used, newest := false, true
 	for _, c := range all {

@@ -116,8 +116,7 @@ func (w *walker) length() (n block.ByteCount) {
 	return n
 }
 
-// checkLink reports damage unless the predecessor that file w.parts[i] names is the previous file
-// found, or a freed file.
+// checkLink reports damage if the file before w.parts[i] is missing and was not freed.
 func (w *walker) checkLink(i int) error {
 	f := w.parts[i].file
 	if f == nil || f.header.Seq == w.from.File {
@@ -133,9 +132,9 @@ func (w *walker) checkLink(i int) error {
 	return w.v.damage(Damage{Kind: DamageFile, File: format.LogName(f.header.PrevSeq)})
 }
 
-// limit returns the page at which file w.parts[i] ends. sealed reports whether the file has a
-// successor. known reports whether the end is recorded, either in the successor's header or, if the
-// successor is gone, in a SEAL.
+// limit returns the page at which file w.parts[i] ends. sealed reports whether a later file exists.
+// known reports whether the end is recorded, in the next file's header or, if that file was freed,
+// in a SEAL record.
 func (w *walker) limit(i int) (at format.PageNo, sealed, known bool) {
 	last := i+1 == len(w.parts)
 	if !last {
@@ -149,8 +148,7 @@ func (w *walker) limit(i int) (at format.PageNo, sealed, known bool) {
 	return 0, !last, false
 }
 
-// walkFile walks file w.parts[i]. midway says that the walk starts at a checkpoint's position in
-// that file.
+// walkFile walks file w.parts[i]. midway starts it at the checkpoint's position in that file.
 func (w *walker) walkFile(i int, midway bool) error {
 	p := &w.parts[i]
 	size := format.PageNo(p.size / format.PageSize)
@@ -273,7 +271,6 @@ func (w *walker) take(f *logFile, rd *frameReader, sealed bool) error {
 	return w.v.batch(f, &rd.frame, rd)
 }
 
-// visitHeld visits the batch that was held back.
 func (w *walker) visitHeld(f *logFile, rd *frameReader) error {
 	if !w.holding {
 		return nil

@@ -40,8 +40,7 @@ type logFile struct {
 	live atomic.Int64
 	// sealed is set once the file takes no more batches.
 	sealed atomic.Bool
-	// onRelease is set when the file is removed from the store, and is nil until then. The
-	// goroutine that drops the last reference calls it.
+	// onRelease is nil until the file leaves the store. Dropping the last reference calls it.
 	onRelease atomic.Pointer[func()]
 
 	// The cleaner sets these two. stuck is the live count at the time when some blocks could not be
@@ -63,7 +62,6 @@ type logFile struct {
 	}
 }
 
-// offset returns the byte offset of page p.
 func offset(p format.PageNo) vfs.Offset { return vfs.Offset(p) * format.PageSize }
 
 func newLogFile(pool *vfs.Pool, dir, name string, h format.FileHeader) *logFile {
@@ -144,8 +142,7 @@ func (f *logFile) source(n int, aligned bool) vfs.File {
 	return f.uncached(aligned)
 }
 
-// uncached returns the descriptor that bypasses the page cache, if there is one and the buffer is
-// aligned. Otherwise it returns the cached one.
+// uncached returns the O_DIRECT descriptor if it exists and the buffer is aligned, else the other.
 func (f *logFile) uncached(aligned bool) vfs.File {
 	if aligned && f.direct.Direct() {
 		return f.direct
@@ -153,8 +150,7 @@ func (f *logFile) uncached(aligned bool) vfs.File {
 	return f.reader
 }
 
-// reread rereads one block, bypassing the page cache, and returns its checksum. It is used when the
-// cached copy is suspect.
+// reread reads one block again, bypassing the page cache, and returns its checksum.
 func (f *logFile) reread(dst []byte, page format.PageNo) (block.Sum, error) {
 	if err := readPages(f.uncached(aligned(dst)), f.name, dst, page); err != nil {
 		return 0, err
@@ -245,7 +241,7 @@ func readHeader(r vfs.File, name string) (h format.FileHeader, bad int, err erro
 }
 
 // fileTable is the set of log files, sorted by number. It is immutable, so each change copies 16
-// bytes per file. A disk of a few TiB has ten thousand files, and Enqueue waits during the copy.
+// bytes for each of up to ten thousand files, while Enqueue waits.
 type fileTable struct {
 	all  []*logFile
 	seqs []format.FileSeq // the numbers of all, to search without touching the files

@@ -32,8 +32,7 @@ type spanTable struct {
 		// files has the number of segments that each file mentions.
 		files map[format.FileSeq]int
 		all   int // total number of spans
-		// last caches segs[lastSeg], because most records are for the same segment as the previous
-		// one.
+		// last caches segs[lastSeg], because consecutive records are mostly for the same segment.
 		last    *segmentSpans
 		lastSeg format.SegIndex
 		looked  int // rows and spans examined, for tests
@@ -140,7 +139,6 @@ func (g *segmentSpans) remove(f format.FileSeq) bool {
 	return true
 }
 
-// ofLocked returns the rows of a segment, creating the entry if necessary.
 func (t *spanTable) ofLocked(seg format.SegIndex) *segmentSpans {
 	if t.mu.last != nil && t.mu.lastSeg == seg {
 		return t.mu.last
@@ -157,7 +155,6 @@ func (t *spanTable) ofLocked(seg format.SegIndex) *segmentSpans {
 	return g
 }
 
-// note adds a record of log file f to the table.
 func (t *spanTable) note(f format.FileSeq, d *format.Descriptor) {
 	if d.Seg == 0 || d.Type == format.TypeDrop {
 		return
@@ -171,7 +168,7 @@ func (t *spanTable) note(f format.FileSeq, d *format.Descriptor) {
 	t.addLocked(f, d.Seg, more)
 }
 
-// addLocked widens the span of a segment in a file.
+// addLocked widens the LSN range that a segment has in a file.
 func (t *spanTable) addLocked(f format.FileSeq, seg format.SegIndex, more ckpt.Span) {
 	g := t.ofLocked(seg)
 	s := g.find(f)
@@ -186,7 +183,7 @@ func (t *spanTable) addLocked(f format.FileSeq, seg format.SegIndex, more ckpt.S
 	r.min = min(r.min, more.Min)
 }
 
-// restore adds the spans that a checkpoint has for file f.
+// restore adds the LSN ranges that a checkpoint has for file f.
 func (t *spanTable) restore(f format.FileSeq, all []ckpt.SegmentSpan) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -195,7 +192,6 @@ func (t *spanTable) restore(f format.FileSeq, all []ckpt.SegmentSpan) {
 	}
 }
 
-// forget removes all spans of file f.
 func (t *spanTable) forget(f format.FileSeq) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -252,8 +248,7 @@ type fileSpan struct {
 	ckpt.Span
 }
 
-// of calls fn for each file that mentions the segment, in ascending order. fn must not use the
-// table.
+// of calls fn for each file with records of the segment, in order. fn must not use the table.
 func (t *spanTable) of(seg format.SegIndex, fn func(fileSpan)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -276,7 +271,6 @@ func (t *spanTable) segments() []format.SegIndex {
 	return slices.Sorted(maps.Keys(t.mu.segs))
 }
 
-// pairs returns the total number of spans.
 func (t *spanTable) pairs() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()

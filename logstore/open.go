@@ -199,7 +199,7 @@ func (o opener) walker(parts []foundFile, from ckpt.Position, v visitor, ends ma
 // that a new file is not mistaken for a lost one.
 const lostNumbers = 1024
 
-// resumeHot prepares to append at the end of the hot log. some is false for a new store.
+// resumeHot prepares to append to the hot log, which takes new writes. some is false if it is new.
 func (o opener) resumeHot(end logEnd, some bool) (err error) {
 	o.store.syncMarker.needed.Store(some && (!end.marked || len(o.store.hot.needStatus) > 0))
 	if end.torn && end.file != nil && mutant.On(mutant.AppendAfterTear) {
@@ -328,8 +328,7 @@ func (o opener) openFound(p *foundFile) (err error) {
 	return nil
 }
 
-// cleanUpFile adopts name if it is a usable spare, and removes it if it was left over from a crash
-// or has the wrong size.
+// cleanUpFile keeps name for reuse if it is a spare of the right size, and removes crash leftovers.
 func (o opener) cleanUpFile(name string) error {
 	if o.store.cfg.ReadOnly {
 		return nil
@@ -386,7 +385,6 @@ func extendToFullSize(w vfs.File, f *logFile) error {
 	return flushError(w.SyncMeta(), "syncing", f.name)
 }
 
-// start starts the background goroutines.
 func (s *Store) start() {
 	if s.cfg.ReadOnly {
 		return
@@ -423,10 +421,9 @@ func byKind(parts []foundFile) (hot, cold []foundFile) {
 	return hot, cold
 }
 
-// coldReplay is the visitor for the cold log, which is replayed after the hot log. That order is
-// safe because a RELOC moves a block only if the index has it at the source location, whichever
-// record put it there. Damage in the cold log does not affect which records are complete. The index
-// still points to the moved blocks, and a read detects their loss.
+// coldReplay replays the cleaner's block moves (the cold log), after all other records. That order
+// is safe because a move applies only if the index has the block at its old location. Damage here
+// loses no record: the index still points to the moved blocks, and a read detects their loss.
 type coldReplay struct{ *replay }
 
 func (r coldReplay) damage(d Damage) error {
@@ -445,8 +442,7 @@ func (r coldReplay) batch(f *logFile, fr *format.Frame, _ *frameReader) error {
 	return nil
 }
 
-// resumeCold prepares to append at the end of the cold log. A new file is started only when it is
-// needed.
+// resumeCold prepares to append to the cleaner's output log. It starts no new file yet.
 func (o opener) resumeCold(end logEnd) (err error) {
 	c := &o.store.cleaner.cold
 	c.last, c.next, c.head.next = end.seq, end.batch+1, end.page

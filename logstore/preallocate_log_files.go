@@ -27,9 +27,8 @@ type zeroer struct {
 const (
 	// aheadPages is how far ahead of the append position the file is kept zero-filled.
 	aheadPages = format.PageNo(32 * block.MiB / format.PageSize)
-	// lowLeadPages is the lead over the append position below which the zeroer shortens its pauses,
-	// and finally drops them. Its speed thus converges on the append rate, without a burst that
-	// would delay writes.
+	// lowLeadPages is the lead over the append position below which zero-filling pauses less and
+	// less. Its speed thus converges on the append rate, without a burst that would delay writes.
 	lowLeadPages = format.PageNo(8 * block.MiB / format.PageSize)
 	// longFlush is the mean batch size from which zero-filling stops. The extra cost of flushing
 	// new extents is then small compared to the payload, and writing everything twice would halve
@@ -44,7 +43,6 @@ const (
 	nextShare = 4
 )
 
-// setHead sets the head file to zero-fill.
 func (z *zeroer) setHead(file *logFile) {
 	z.head.Store(file)
 	z.wake.notify()
@@ -100,7 +98,6 @@ func (z *zeroer) fillOnce(file *logFile) (did bool, rest time.Duration, err erro
 	return did, fillPause, err
 }
 
-// fillNext zero-fills a chunk of the next file.
 func (z *zeroer) fillNext(b *newFile) (did bool, err error) {
 	did, err = z.fillChunk(b.name, b.pages, b.claims)
 	if errors.Is(err, fs.ErrNotExist) { // it has become the head, and was renamed
@@ -109,8 +106,7 @@ func (z *zeroer) fillNext(b *newFile) (did bool, err error) {
 	return did, err
 }
 
-// fillDelay returns how long the zeroer pauses when it is the given number of pages ahead of the
-// append position.
+// fillDelay returns how long zero-filling pauses when it is the given number of pages ahead.
 func fillDelay(ahead format.PageNo) time.Duration {
 	hurry := min(ahead-min(ahead, fillGap), lowLeadPages)
 	return fillPause * time.Duration(hurry) / time.Duration(lowLeadPages)
@@ -144,9 +140,8 @@ func (z *zeroer) fillChunk(name string, pages format.PageNo, c *pageClaims) (did
 	return err == nil, err
 }
 
-// pageClaims divides the pages of a log file between the leader, the goroutine that appends a
-// batch, and the zeroer, which zero-fills ahead of it. Zero-filling over a batch would destroy the
-// batch, so both claim their pages here first.
+// pageClaims divides the pages of a log file between the goroutine that appends (the leader) and
+// the one that zero-fills ahead of it (the zeroer), so that zeroes never overwrite a batch.
 //
 // Invariant: the zeroer gets only pages after all those that the leader has ever claimed, and the
 // leader gets no page that the zeroer has not released.
@@ -162,12 +157,10 @@ type pageClaims struct {
 	}
 }
 
-// fillGap is how far ahead of the append position the zeroer starts, so that it rarely blocks an
-// append.
+// fillGap is how far ahead of the appends zero-filling starts, so that it rarely blocks one.
 const fillGap = growStep
 
-// claim claims all pages below end for appending. If the zeroer is writing to any of them, claim
-// waits.
+// claim claims all pages below end for appending. It waits if any of them is being zero-filled.
 func (c *pageClaims) claim(end format.PageNo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

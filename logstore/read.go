@@ -95,8 +95,7 @@ type State struct {
 	Pending, Annulled int
 }
 
-// piece is a range of contiguous pages in one file that are read together. It holds a reference to
-// the file.
+// piece is a range of contiguous pages that are read together. It holds a reference to their file.
 type piece struct {
 	file *logFile
 	page format.PageNo
@@ -191,7 +190,6 @@ func (p *piece) end() format.PageNo { return p.page + format.PageNo(p.n) }
 
 func (p *piece) follows(l format.Location) bool { return p.location(p.n) == l }
 
-// location returns the location of block i of the piece.
 func (p *piece) location(i int) format.Location {
 	l := format.DataAt(p.file.header.Seq, p.page).Plus(i)
 	if p.encrypted {
@@ -211,7 +209,6 @@ func (g *Segment) checkRangeLocked(first block.Index, n block.Count) error {
 	return nil
 }
 
-// readableLocked checks both the range and the LSN of a read.
 func (g *Segment) readableLocked(at block.LSN, first block.Index, n block.Count) error {
 	if err := g.checkRangeLocked(first, n); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxGap is the largest gap, in pages, that a read spans instead of being split. Consecutive
-	// writes are separated by batch headers.
+	// maxGap is the largest gap, in pages, that one read spans, such as a header between two
+	// writes.
 	maxGap = 2
 	// maxSpan limits the length of one read call.
 	maxSpan = format.PageNo(1 * block.MiB / format.PageSize)
@@ -21,7 +21,6 @@ const (
 	gentleSpans = 4
 )
 
-// reset prepares r for a read of g that starts at block first.
 func (r *ReadResult) reset(g *Segment, first block.Index) {
 	r.Runs, r.Sums, r.Seals, r.plan, r.batchHeaders, r.todo = r.Runs[:0], r.Sums[:0], r.Seals[:0], r.plan[:0], r.batchHeaders[:0], r.todo[:0]
 	r.seg, r.first, r.joined = g, first, false
@@ -167,7 +166,6 @@ func (r *ReadResult) fetch() error {
 	return err
 }
 
-// firstError returns the first error of the spans.
 func (r *ReadResult) firstError() error {
 	left := r.todo
 	for i := range r.spans {
@@ -224,7 +222,6 @@ func (r *ReadResult) addSpan(pieces []piece) {
 	})
 }
 
-// discardPage returns a scratch page for data that is discarded.
 func (r *ReadResult) discardPage() []byte {
 	if r.discard == nil {
 		r.discard = alignedPages(1)

@@ -13,9 +13,8 @@ import (
 )
 
 // The cipher metadata (nonce and authentication tag) of an encrypted block is stored only in the
-// header of its batch. In the index it would take more than twice as much memory as everything
-// else. So a read fetches the header concurrently with the block. For a write that was alone in its
-// batch, the header is the page before the block, and one read gets both (ReadResult.joined).
+// header of its batch, so a read fetches that too (docs/internals/log-store.md, "Encrypted
+// blocks").
 
 // maxHeaderReads limits the header pages that a read requests at once. Any more are read one by
 // one. Only a read of hundreds of separately written blocks reaches the limit.
@@ -25,8 +24,7 @@ const maxHeaderReads = 512
 // then copied. The copy costs less than a second call.
 const maxJoined = 8
 
-// planHeaders adds to the read the batch headers of its encrypted blocks, as far as their locations
-// are known.
+// planHeaders adds to the read the batch headers that hold its encrypted blocks' nonces and tags.
 func (r *ReadResult) planHeaders() {
 	pages := 0
 	for i := range r.plan {
@@ -196,7 +194,6 @@ type headerMap struct {
 	footer sync.Once       // loads the footer's map
 }
 
-// add adds the header pages of a batch.
 func (m *headerMap) add(h *format.BatchHeader) {
 	if len(m.words) == 0 || h.PayloadPages == 0 {
 		return
@@ -206,8 +203,7 @@ func (m *headerMap) add(h *format.BatchHeader) {
 	}
 }
 
-// before returns the first page and length of the last header before page p. n is 0 if none is
-// known.
+// before returns the first page and length of the last header before page p, or 0 if none is known.
 func (m *headerMap) before(p format.PageNo) (from format.PageNo, n int) {
 	last, ok := m.last(p, 0)
 	if !ok {

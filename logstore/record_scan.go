@@ -63,7 +63,6 @@ func (g *Segment) scanOnce(after, upTo block.LSN, maxBytes block.ByteCount, fn f
 	return true, err
 }
 
-// scanCostOf returns what refs cost in a scan's budget.
 func scanCostOf(refs []recordRef) (sum block.ByteCount) {
 	for i := range refs {
 		sum += scanCost + block.ByteCount(refs[i].d.Payload())*block.Size
@@ -212,7 +211,7 @@ type recordRef struct {
 	d          format.Descriptor
 }
 
-// scanCache caches what recent scans have decoded, because the next scans continue in the same
+// scanCache caches what recent scans have decoded, because the next ones continue in the same
 // files.
 type scanCache struct {
 	mu struct {
@@ -221,8 +220,7 @@ type scanCache struct {
 	}
 }
 
-// scannedFile holds the changes to one segment in one file, up to page end. It is replaced, never
-// modified.
+// scannedFile holds one segment's records in one file, up to page end. It is never modified.
 type scannedFile struct {
 	seg  *Segment
 	file *logFile
@@ -244,7 +242,6 @@ func (c *scanCache) get(seg *Segment, file *logFile) scannedFile {
 	return scannedFile{seg: seg, file: file, end: format.HeaderCopies}
 }
 
-// forget drops the entries for a file that is being freed.
 func (c *scanCache) forget(file *logFile) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -321,8 +318,7 @@ func trimToBudget(refs []recordRef, maxBytes block.ByteCount) (cut []recordRef, 
 	return refs, false
 }
 
-// checkLinks returns an error if a record of the chain is missing before or between refs. Such a
-// record has been cleaned or lost.
+// checkLinks returns an error if a record before or between refs has been cleaned or lost.
 func checkLinks(id block.SegmentID, refs []recordRef, after block.LSN) error {
 	last := after
 	for i := range refs {
@@ -385,7 +381,6 @@ func (g *Segment) decodeRecords(f *logFile, refs []recordRef, from, end format.P
 	return refs, nil
 }
 
-// emitRecords reads the payload of each record, and calls fn.
 func (g *Segment) emitRecords(refs []recordRef, fn func(Record) error) error {
 	buf := slab.Get(int(block.MaxRecordBytes))
 	defer buf.Release()
@@ -408,8 +403,7 @@ func (g *Segment) emitRecords(refs []recordRef, fn func(Record) error) error {
 	return nil
 }
 
-// fetchRecord reads a WRITE's payload. For a damaged block, it reads the repaired copy if there is
-// one.
+// fetchRecord reads a WRITE's payload. For a damaged block, it reads the repaired copy, if any.
 func (g *Segment) fetchRecord(r *recordRef, p []byte) error {
 	if err := readPinned(r.file, p, r.payload); err != nil {
 		return err

@@ -35,7 +35,6 @@ func newReplay(s *Store) *replay {
 		dropped: map[format.SegIndex]bool{}, orphans: map[format.SegIndex]bool{}, freed: newFreed()}
 }
 
-// startFrom starts the replay from the checkpoint b.
 func (r *replay) startFrom(b *restored) {
 	r.segs, r.restored, r.from = b.segs, b.manifest.NextSegment, b.manifest.At
 	for _, g := range r.segs {
@@ -98,7 +97,6 @@ func (r *replay) damage(d Damage) error {
 	return nil
 }
 
-// replayed is one record of the log.
 type replayed struct {
 	format.Logged
 	file *logFile
@@ -170,8 +168,8 @@ func (r *replay) orphan(rec replayed) {
 	r.store.reportDamage(Damage{Kind: DamageOrphan, File: rec.file.name, Offset: rec.At.Bytes()})
 }
 
-// config creates a segment or changes its configuration. If a segment's first CONFIG does not have
-// FlagCreated, its creation was lost to damage.
+// config creates a segment or changes its configuration. A segment whose first configuration lacks
+// FlagCreated has lost its creation record to damage.
 func (r *replay) config(rec replayed) error {
 	d := rec.Desc
 	p, good, err := rec.rd.config(rec.At, rec.Sums)
@@ -197,7 +195,6 @@ func (r *replay) config(rec replayed) error {
 	return nil
 }
 
-// install installs the recovered segments in the store.
 func (r *replay) install() {
 	s := r.store
 	for _, g := range r.segs {

@@ -114,8 +114,8 @@ func (t *scrub) run(limit block.ByteCount) error {
 	return nil
 }
 
-// skipBrokenBatch records a batch with a damaged header, and skips to the next batch. It returns
-// only transient errors.
+// skipBrokenBatch records and skips a batch with a damaged header. It returns only transient
+// errors.
 func (t *scrub) skipBrokenBatch(rd *frameReader) error {
 	d := Damage{Kind: DamageBatch, File: t.f.name, Offset: t.at.Bytes()}
 	next, ok, err := rd.findNext(t.at, 0)

@@ -14,8 +14,7 @@ import (
 	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
-// Segment is one segment of a Store. Its methods may be called from any
-// goroutine.
+// Segment is one segment of a Store. Its methods may be called from any goroutine.
 type Segment struct {
 	store *Store
 	id    block.SegmentID
@@ -25,15 +24,13 @@ type Segment struct {
 	floor   atomic.Uint64
 	offPath atomic.Int64 // records not on the chain: pending and annulled
 	dropped atomic.Bool
-	// settled counts the records that the floor (the oldest readable LSN) has passed since the last
-	// STATUS record.
+	// settled counts the records that the oldest readable LSN has passed since it was last logged.
 	settled atomic.Int64
-	// inFlight is the lowest LSN in the batch that is being written, or
-	// noneInFlight.
+	// inFlight is the lowest LSN in the batch that is being written, or noneInFlight.
 	inFlight atomic.Uint64
 	lastRead readTime // last call to KeepWarm; see warmer
 
-	// needsStatus is set if the segment needs a new STATUS, and is listed in hotLog.needStatus.
+	// needsStatus is set if the segment's LSNs and epoch must be logged again (hotLog.needStatus).
 	// Only the goroutine that is writing the current batch may use it.
 	needsStatus bool
 
@@ -48,8 +45,7 @@ type Segment struct {
 		health   damageState
 		// lastWasStatus is set if the segment's last record was a STATUS.
 		lastWasStatus bool
-		// applied is the position in the hot log up to which records have been applied to this
-		// state.
+		// applied is the log position up to which records have been applied to this state.
 		applied ckpt.Place
 		// bad maps the blocks that were found damaged to their location at that time, for up to
 		// maxBad blocks. The index may have changed since; see Bad.
@@ -217,8 +213,7 @@ func (g *Segment) status() format.Descriptor {
 	return d
 }
 
-// applyLocked applies one record of a durable batch, both at run time and during a replay. loc is
-// where its payload starts.
+// applyLocked applies a durable record, at run time or in a replay. Its payload starts at loc.
 func (g *Segment) applyLocked(d *format.Descriptor, sums []block.Sum, loc format.Location, payload []byte) {
 	if g.dropped.Load() {
 		return // enqueued before the DROP
@@ -309,8 +304,8 @@ func (g *Segment) unpin(p *pin) {
 	}
 }
 
-// allow returns how far the floor may advance when lsn is requested. path is the number of records
-// above the floor.
+// allow returns how far toward lsn the pins let the oldest readable LSN rise. path is the number of
+// records above it now.
 func (ps *pins) allow(lsn block.LSN, path int) block.LSN {
 	ps.wanted = max(ps.wanted, lsn)
 	if path > MaxHeld {

@@ -37,8 +37,7 @@ type Stats struct {
 	ColdBytes       block.ByteCount // written by cleaning, headers included
 	CheckpointBytes block.ByteCount
 	ZeroedBytes     block.ByteCount // zero-filled in advance
-	// CleanedBytes is the total length of the log files that were emptied, and Recycled is their
-	// number.
+	// CleanedBytes and Recycled are the total length and the number of the emptied log files.
 	CleanedBytes block.ByteCount
 	Recycled     int
 	// Stalls counts the flushes that took StallAfter or longer, and LongestFlush is the longest
@@ -85,7 +84,6 @@ func loaded(n *atomic.Uint64) block.ByteCount { return block.ByteCount(n.Load())
 // DeadFlush is how long to wait for a flush before treating the disk as failed.
 const DeadFlush = 20 * time.Second
 
-// flushTimes tracks how long flushes take.
 type flushTimes struct {
 	base    time.Time    // when the store was opened; all times are relative to it
 	since   atomic.Int64 // start of the flush in progress, in ns and above 0; 0 if there is none
@@ -101,7 +99,6 @@ const typicalFor = time.Minute
 
 func (s *flushTimes) begin(now time.Time) { s.since.Store(int64(now.Sub(s.base)) + 1) }
 
-// end records a flush that took d and ended at now.
 func (s *flushTimes) end(now time.Time, d time.Duration) {
 	s.since.Store(0)
 	at, took := now.Sub(s.base), d.Seconds()

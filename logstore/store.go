@@ -102,7 +102,6 @@ func (s *Store) fail(err error) {
 	s.cfg.Observer.Failed(err)
 }
 
-// reportDamage records and reports damage.
 func (s *Store) reportDamage(d Damage) {
 	s.stats.damages.Add(1)
 	s.mu.Lock()
@@ -185,7 +184,6 @@ func (s *Store) reserveSegment(id block.SegmentID) (format.SegIndex, error) {
 	return s.mu.nextSeg - 1, nil
 }
 
-// register registers a segment whose creation is durable.
 func (s *Store) register(g *Segment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,7 +191,6 @@ func (s *Store) register(g *Segment) {
 	s.mu.byIndex[g.idx] = g
 }
 
-// unregister unregisters a dropped segment.
 func (s *Store) unregister(g *Segment) {
 	g.mu.Lock() // applying a record checks dropped under this lock
 	g.dropped.Store(true)
@@ -215,16 +212,15 @@ func (s *Store) DropSegment(id block.SegmentID) error {
 	return s.logInternal(g, &internalRecord{d: format.Descriptor{Seg: g.idx, Type: format.TypeDrop}, done: func() { s.unregister(g) }})
 }
 
-// ClearDamage records that the segment is known to be complete again. Error
-// kinds: those of Wait.
+// ClearDamage records that the segment is known to be complete again. Error kinds: those of Wait.
 func (g *Segment) ClearDamage() error {
 	return g.store.logInternal(g, &internalRecord{d: format.Descriptor{Seg: g.idx, Type: format.TypeStatus, Flags: format.FlagCleared}})
 }
 
-// Close writes a final SYNCMARK, lets waiting writers finish, and releases all files once the reads
-// in progress are done. It may be called more than once. If the disk does not respond within
-// DeadFlush, Close fails the log and returns. A goroutine then stays behind, and releases the files
-// and the lock when the disk responds. Error kind: Unavailable.
+// Close lets waiting writers finish, marks the end of the log as durable, and releases all files
+// once the reads in progress are done. It may be called more than once. If the disk does not
+// respond within DeadFlush, Close fails the log and returns. A goroutine then stays behind, and
+// releases the files and the lock when the disk responds. Error kind: Unavailable.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	closing := s.mu.closing
@@ -306,7 +302,6 @@ func (s *Store) Length() block.LogLength {
 	return block.LogLength(s.mu.applied.Hot.Batch) + 1
 }
 
-// file returns the path of one of the store's files.
 func (s *Store) file(name string) string { return path.Join(s.dir, name) }
 
 // signal wakes a goroutine whose work is recorded elsewhere. Signals that are sent before the
@@ -348,12 +343,10 @@ func (s signal) wait(c clock.Clock, d time.Duration, stop <-chan struct{}) bool 
 	return true
 }
 
-// sleep sleeps for d. It returns false if stop is closed first.
 func sleep(c clock.Clock, d time.Duration, stop <-chan struct{}) bool {
 	return signal(nil).wait(c, d, stop)
 }
 
-// stopped reports whether stop is closed.
 func stopped(stop <-chan struct{}) bool {
 	select {
 	case <-stop:

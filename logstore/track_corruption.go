@@ -99,8 +99,7 @@ const MaxDamages = 1024
 // after these have been repaired.
 const maxBad = 1024
 
-// BadBlock is a block whose newest local version was found damaged, and has not been rewritten
-// since.
+// BadBlock is a block whose newest local version was found damaged, and is not yet rewritten.
 type BadBlock struct {
 	Block block.Index
 	Sum   block.Sum // the expected checksum

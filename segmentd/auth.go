@@ -24,7 +24,7 @@ var (
 	fetchRoles  = []certs.Role{certs.Segment, certs.Gateway, certs.Admin} // for peers and for backups
 )
 
-// allowedRoles lists the roles that may send each message type (C7). See also authorizeWrite and authorizeRead.
+// allowedRoles lists the certificate roles that may send each message type (C7).
 var allowedRoles = map[wire.Type][]certs.Role{
 	wire.TypeHello:    writerRoles,
 	wire.TypeJoin:     writerRoles,
@@ -73,8 +73,7 @@ func (c *conn) authorizeHello(m *wire.Hello) error {
 	return authorize(c.peer, wire.TypeHello)
 }
 
-// authorizeWrite refuses any record but EPOCH_OPEN from a segment daemon. A daemon may open a
-// volume to repair it, but may not write data to it.
+// authorizeWrite lets a segment daemon open a volume, to repair it, but not write data to it.
 func (c *conn) authorizeWrite(recs []wire.Record) error {
 	if c.peer.Role == certs.Segment && slices.ContainsFunc(recs, func(r wire.Record) bool { return r.Type != wire.RecordOpen }) {
 		return errWrongRole(c.peer, wire.TypeWrite, userRoles...)

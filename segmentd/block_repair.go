@@ -9,16 +9,6 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// A daemon repairs its own damaged blocks, one at a time, from its peers.
-//
-// Rejected alternatives:
-//
-//   - Leaving repairs to gateways: a detached volume has no gateway.
-//   - Copying the whole 2 MiB index leaf: that is no safer than copying the block.
-//   - Garbage collecting the log file: that needs to read the damaged block.
-//   - Asking a peer for any version with the block's checksum: different versions can have the same
-//     checksum (L8).
-
 // repairBatch limits the blocks of one segment that are repaired in a round.
 const repairBatch = 64
 

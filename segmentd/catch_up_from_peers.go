@@ -17,12 +17,11 @@ import (
 )
 
 const (
-	// progressEvery is how often a pulling segment reports its progress to the writer.
+	// progressEvery is how often a segment that is catching up reports its progress to the gateway.
 	progressEvery = 250 * time.Millisecond
 	// maxOutstanding limits the outstanding requests to one peer. The pull.Machine stays below it.
 	maxOutstanding = 16
-	// maxUnsaved limits the pages of records, or 2 MiB index leaves, that were received but are not
-	// yet durable.
+	// maxUnsaved limits the replies from peers that were received but are not yet durable.
 	maxUnsaved = 32
 )
 
@@ -44,14 +43,13 @@ type puller struct {
 	lastNotify time.Time
 }
 
-// event is an input for the pull's state machine.
 type event struct {
 	in pull.Input
 	// peers is set for a Found input.
 	peers []wireclient.Peer
 }
 
-// pullProgress holds the progress of a pull, for reports.
+// pullProgress holds the progress of a segment that is catching up from its peers, for reports.
 type pullProgress struct {
 	began   time.Time
 	records atomic.Uint64 // payload bytes received in records
@@ -79,9 +77,9 @@ func (f *pullProgress) report(now time.Time) (r PullReport) {
 	return r
 }
 
-// pull starts catching a segment up to upTo, unless a pull is already running. donor is a peer
-// that, according to the writer, has everything up to upTo, and notify reports progress to that
-// writer. Both are nil if there is no writer.
+// pull starts catching a segment up to upTo from its peers, unless it is already doing so. donor is
+// a peer that, according to the gateway, has everything up to upTo, and notify reports progress to
+// that gateway. Both are nil if there is no gateway.
 func (x *peerTraffic) pull(h *replica, upTo block.LSN, donor *wireclient.Peer, notify func()) {
 	if !h.catchingUp.CompareAndSwap(false, true) {
 		return
@@ -191,7 +189,6 @@ func (p *puller) size() block.ByteCount {
 	return block.ByteCount(f.total.Load()) * wire.LeafBytes
 }
 
-// step feeds an input to the machine, and executes the resulting effects.
 func (p *puller) step(in pull.Input) {
 	for _, e := range p.m.Step(in) {
 		switch e.Kind {
@@ -250,8 +247,8 @@ func (p *puller) hydrate(cut block.LSN) event {
 	return event{in: pull.Input{Kind: pull.Hydrated, SCL: p.h.log.SCL()}}
 }
 
-// handleCatchUp starts pulling what the segment lacks, unless a pull is already running. Progress
-// is reported to the writer as acks on this connection.
+// handleCatchUp starts fetching what the segment lacks from its peers, unless that is under way.
+// Progress is reported to the gateway as acks on this connection.
 func (c *conn) handleCatchUp(h wire.Header, meta []byte) error {
 	m := &wire.CatchUp{}
 	if err := decodePlain(h, meta, m.Decode); err != nil {
@@ -278,7 +275,6 @@ func (s *Server) dialPeer(to wireclient.Peer, ident wire.Identity) (*wireclient.
 	return wireclient.Connect(s.ctx, to, ident, "segment "+string(s.id.Node), s.clock, s.cfg.Certs)
 }
 
-// bufferBytes returns the bytes of b, or nil if b is nil.
 func bufferBytes(b *slab.Buffer) []byte {
 	if b == nil {
 		return nil

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// pageBytes is the maximum payload of one reply from a peer. It is charged to the rate limit
-	// before each request for records.
+	// pageBytes is the largest reply from a peer. Each request for records is throttled as this
+	// much.
 	pageBytes = block.ByteCount(wire.MaxPayload)
 	// pipelineDepth is the number of requests in flight to one peer.
 	pipelineDepth = 2
@@ -92,8 +92,7 @@ func (src *source) sendRequests() error {
 	return nil
 }
 
-// failRequests reports Lost to the machine for each request in flight, and for each later request until the
-// pull ends.
+// failRequests fails each request in flight, and each later one until the catch-up ends.
 func (src *source) failRequests() {
 	lost := func(e pull.Effect) {
 		in := pull.LostPeer(src.i)
@@ -115,7 +114,6 @@ func (src *source) failRequests() {
 	}
 }
 
-// send sends the frames of one request.
 func (src *source) send(e pull.Effect) (err error) {
 	if src.link == nil {
 		if src.link, err = src.p.s.dialPeer(src.peer, src.p.ident); err != nil {
@@ -144,7 +142,6 @@ func (src *source) send(e pull.Effect) (err error) {
 	return l.Send((&wire.Standing{Places: []wire.Place{l.Place()}}).Append(nil, 1))
 }
 
-// receive receives the reply to a request.
 func (src *source) receive(e pull.Effect) error {
 	switch e.Kind {
 	case pull.AskRecords:
@@ -207,7 +204,7 @@ func (src *source) receivePage() error {
 	return src.p.enqueuePage(in, recs, buf)
 }
 
-// enqueuePage enqueues a page of records in the log, unless the segment has since promised a higher epoch.
+// enqueuePage logs a peer's records, unless a newer gateway has since fenced the segment.
 func (p *puller) enqueuePage(in pull.Input, recs []logstore.Record, buf *slab.Buffer) error {
 	h := p.h
 	// Check the promise and enqueue under the same lock, so that no fence comes in between (T4).
@@ -292,8 +289,7 @@ func (src *source) receivePart(first block.Index, sv *pendingWrite) (cut block.L
 
 var logKinds = [...]logstore.RunKind{wire.RunHole: logstore.RunHole, wire.RunZero: logstore.RunZero, wire.RunData: logstore.RunData}
 
-// copyRuns converts the block ranges that a peer sent to the log's format. n is their total number
-// of blocks.
+// copyRuns converts the block ranges that a peer sent to the log's format. n counts their blocks.
 func copyRuns(m *wire.Leaf, first block.Index, payload []byte) (runs []logstore.CopyRun, n block.Count) {
 	sums, seals := m.Sums, m.Seals
 	for _, r := range m.Runs {
@@ -320,8 +316,7 @@ func copyRuns(m *wire.Leaf, first block.Index, payload []byte) (runs []logstore.
 	return runs, n
 }
 
-// sameEncryptionPrefix returns the length of the longest prefix of blocks that are all encrypted or all
-// unencrypted.
+// sameEncryptionPrefix returns how many leading blocks are all encrypted or all unencrypted.
 func sameEncryptionPrefix(seals []block.CipherMeta) int {
 	n := 1
 	for n < len(seals) && seals[n].IsZero() == seals[0].IsZero() {

@@ -184,8 +184,7 @@ func (c *conn) handle(h wire.Header, meta []byte) error {
 }
 
 // endRound completes the current batch of messages (a round). It waits for the disk itself if the
-// batch is small and the finisher is idle. Otherwise it passes the batch to the finisher, which
-// waits in another goroutine.
+// batch is small and no earlier one is in progress. Otherwise another goroutine waits.
 func (c *conn) endRound() {
 	c.finishReads()
 	if c.round.empty() {
@@ -219,7 +218,6 @@ func (c *conn) checkCipherSupport(seals []block.CipherMeta) error {
 	return block.Errorf(block.Version, "this volume is encrypted, and the requesting process is too old to support encryption: upgrade it")
 }
 
-// skipAndRefuse skips a request's unread payload, and refuses the request.
 func (c *conn) skipAndRefuse(h wire.Header, why error) error {
 	if err := c.r.Skip(h.PayloadLen); err != nil {
 		return err
@@ -228,7 +226,6 @@ func (c *conn) skipAndRefuse(h wire.Header, why error) error {
 	return nil
 }
 
-// refuse answers a request with an error.
 func (c *conn) refuse(tag wire.Tag, err error) {
 	m := c.s.counters.refusal(err)
 	c.send(m.Append(c.head[:0], tag), nil, nil)
@@ -244,7 +241,6 @@ func (c *conn) countRefusal(m *wire.Refuse) {
 	c.log.Debug("refused", "kind", m.Kind, "reason", m.Message)
 }
 
-// refuseNotFound refuses a message for a segment that this daemon does not have.
 func (c *conn) refuseNotFound(tag wire.Tag, id *wire.Identity) {
 	c.refuse(tag, block.Errorf(block.NotFound, "segment %v is not on node %s", id.Segment, c.s.id.Node))
 }

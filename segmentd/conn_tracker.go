@@ -36,7 +36,6 @@ func newClient(nc net.Conn) *client {
 	return c
 }
 
-// Read implements net.Conn.
 func (c *client) Read(p []byte) (int, error) {
 	if !c.reader.Within() && (c.tls == nil || !c.tls.MidRecord()) {
 		return c.Conn.Read(p)
@@ -89,7 +88,6 @@ func (c *clients) untrack(nc net.Conn) {
 	delete(c.mu.conns, nc)
 }
 
-// setPurpose records a connection's purpose.
 func (c *clients) setPurpose(nc net.Conn, p wire.Purpose) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,7 +115,7 @@ func (c *clients) closeStalled(now time.Time, log *slog.Logger) {
 	}
 }
 
-// closeWriters closes the connections that carry records.
+// closeWriters closes the connections over which gateways send writes.
 func (c *clients) closeWriters() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,18 +9,11 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// A segment is created when its writer first joins it. The daemon cannot distinguish that from a
-// partitioned writer joining a segment that has since been dropped, because the volume was deleted
-// or the segment was replaced. If that segment were re-created empty under its old id, it would
-// have forgotten the epochs that it promised and the writes that it acknowledged (R28). So the
-// daemon first asks the metadata service: the segment must be in the group's committed membership,
-// and the epoch must be the volume's newest. The call is slow, so it runs in its own goroutine.
-//
-// Rejected alternative: letting only a group's first writer create segments. Some of the nodes may
-// be down at that time.
+// A segment is created when a gateway first joins it. But a partitioned gateway may join a segment
+// that has since been dropped, and re-creating that one empty would forget the writes that it
+// acknowledged. So the daemon first asks the metadata service, in its own goroutine (R28).
 
-// maxCreations limits concurrent segment creations. A JOIN beyond the limit is refused, and the writer
-// retries.
+// maxCreations limits concurrent segment creations. Any more are refused, and the gateway retries.
 const maxCreations = 4096
 
 // creation is a segment creation in progress.

@@ -90,7 +90,6 @@ func (d *disk) failed() error {
 	return nil
 }
 
-// fail marks the disk as failed.
 func (d *disk) fail(err error) {
 	if !d.failure.CompareAndSwap(nil, &err) {
 		return
@@ -120,7 +119,6 @@ func (d *disk) checkFlush() {
 	}
 }
 
-// checkSpace queries the log's free space, and updates whether the disk is full.
 func (d *disk) checkSpace() {
 	space, r := d.store.Space(), &d.fullness
 	r.appended.Store(0)
@@ -174,8 +172,7 @@ func (d *disk) stats() logstore.Stats {
 	return d.store.Stats()
 }
 
-// lostRecords reports whether parts of the log were found missing, in which case a whole segment
-// may have been lost.
+// lostRecords reports whether parts of the log are missing, which may have held a whole segment.
 func (d *disk) lostRecords() bool {
 	return slices.ContainsFunc(d.store.Damage(), func(found logstore.Damage) bool {
 		return found.Kind != logstore.DamagePayload && found.Kind != logstore.DamageUnreadable && found.Kind != logstore.DamageHeader
@@ -185,14 +182,12 @@ func (d *disk) lostRecords() bool {
 // watchEvery is the interval between checks of the disk's flush time and free space.
 const watchEvery = 250 * time.Millisecond
 
-// observer forwards the log's events to the configured Observer, and lets the server react to them,
-// such as to a failure of the log.
+// observer lets the server react to the log's events, and forwards them to the configured Observer.
 type observer struct {
 	logstore.Observer
 	s *Server
 }
 
-// Failed implements logstore.Observer.
 func (o observer) Failed(err error) {
 	o.s.disk.fail(err)
 	if o.Observer != nil {
@@ -200,7 +195,6 @@ func (o observer) Failed(err error) {
 	}
 }
 
-// Flushed implements logstore.Observer.
 func (o observer) Flushed(records int, n block.ByteCount, d time.Duration) {
 	if o.Observer != nil {
 		o.Observer.Flushed(records, n, d)
@@ -210,7 +204,6 @@ func (o observer) Flushed(records int, n block.ByteCount, d time.Duration) {
 	}
 }
 
-// Corrupt implements logstore.Observer.
 func (o observer) Corrupt(d logstore.Damage) {
 	if o.Observer != nil {
 		o.Observer.Corrupt(d)
@@ -234,8 +227,7 @@ func (s *Server) watch() {
 	})
 }
 
-// refuseIfDiskFailed refuses a message if the disk has failed. READ and MAP are still served as long as
-// there is a log to read.
+// refuseIfDiskFailed refuses a message if the disk has failed, except reads while the log is open.
 func (c *conn) refuseIfDiskFailed(h wire.Header) (refused bool, err error) {
 	failure := c.s.Failed()
 	if failure == nil || c.s.disk.store != nil && (h.Type == wire.TypeRead || h.Type == wire.TypeMap) {
@@ -269,7 +261,6 @@ type fullness struct {
 	step       atomic.Uint64 // value of appended that triggers the next check
 }
 
-// update decides whether the disk is full.
 func (r *fullness) update(now time.Time, space logstore.Space) {
 	short := r.shortSince.Load()
 	if short != 0 && (space.Room || space.Free >= space.Capacity/freeSpaceDivisor) {

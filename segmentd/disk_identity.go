@@ -45,8 +45,8 @@ type Identity struct {
 	Start      StartID   `json:"-"`
 	Former     []StartID `json:"-"`
 	StartTexts []string  `json:"starts,omitempty"` // Former, then Start
-	// Seen is the last known log position of the metadata service; see metadataPosition. Older releases
-	// omit it.
+	// Seen is the metadata service's last known Raft position (metadataPosition). Old releases omit
+	// it.
 	Seen string `json:"seen,omitempty"`
 }
 
@@ -83,8 +83,7 @@ func openDataDir(fsys vfs.FS, dir string, node block.NodeID, zone block.Zone) (I
 	return id, nil
 }
 
-// renamed saves and returns id with a new node name and zone. It is only for a directory that has
-// not yet joined a cluster.
+// renamed saves and returns id with a new node name and zone. It must not have joined a cluster.
 func (id Identity) renamed(fsys vfs.FS, dir string, node block.NodeID, zone block.Zone) (Identity, error) {
 	if err := errors.Join(block.CheckName("node", string(node)), block.CheckName("zone", string(zone))); err != nil {
 		return Identity{}, err
@@ -195,7 +194,6 @@ func (id *Identity) beginStart() {
 	rand.Read(id.Start[:])
 }
 
-// startTexts returns Former followed by Start, in hex.
 func (id *Identity) startTexts() (texts []string) {
 	for _, s := range append(slices.Clone(id.Former), id.Start) {
 		if s != (StartID{}) {

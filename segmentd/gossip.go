@@ -18,11 +18,9 @@ import (
 )
 
 // Gossip (R20): each segment periodically asks one of its peers, in rotation, how far the peer's
-// log reaches, and pulls what it lacks. This works with or without a gateway. A round costs one
-// connection to each peer daemon, and 68 bytes per segment.
-//
-// After the daemon starts, a segment asks all its peers every second, until it is known to have
-// what they have. It is then called compared. Until then it does not count as complete.
+// log reaches, and fetches what it lacks, with or without a gateway. A round costs one connection
+// to each peer daemon, and 68 bytes per segment. After a restart, a segment asks all its peers
+// every second, and does not count as complete until it has what they have (replica.compared).
 const (
 	gossipStartDelay = time.Second // delay of the first round
 	gossipEvery      = 10 * time.Second
@@ -60,7 +58,6 @@ type positionQuery struct {
 	position *wire.Stand // the answer, or nil
 }
 
-// run runs rounds until the daemon stops.
 func (g *gossiper) run() {
 	timer := g.s.clock.NewTimer(gossipStartDelay)
 	defer timer.Stop()
@@ -78,7 +75,6 @@ func (g *gossiper) run() {
 	}
 }
 
-// runRound performs one round of gossip.
 func (g *gossiper) runRound() {
 	if g.s.Failed() != nil {
 		return
@@ -195,8 +191,7 @@ func (g *gossiper) compareAll(nodes map[peerNode][]positionQuery) {
 	_ = comparisons.Wait() // the goroutines log their own errors
 }
 
-// usable reports whether a peer exists, is not damaged, and is not itself still copying blocks from
-// other peers.
+// usable reports whether a peer exists, is undamaged, and is not itself still being rebuilt.
 func usable(s *wire.Stand) bool { return s.Here && !s.Damaged && !s.Hydrating }
 
 // furtherAhead reports whether a is further ahead than b: by epoch, then usability, then SCL.
@@ -327,7 +322,6 @@ func (g *gossiper) lookUp(list []peerLookup) (n int, err error) {
 	return n, err
 }
 
-// cachePeers records the result of a lookup: the copies of the segment's group, or an error.
 func (g *gossiper) cachePeers(d peerLookup, copies []wireclient.Peer, err error) {
 	if err == nil {
 		d.cache.peers = sliceutil.Filter(copies, func(p wireclient.Peer) bool { return p.Segment != d.ref.Segment && p.Address != "" })

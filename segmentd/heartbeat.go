@@ -145,8 +145,7 @@ func (r *reporter) applySettings(orders *Orders) {
 	}
 }
 
-// reportShutdown reports a clean shutdown to the metadata service, so that the next start need not wait
-// (D4).
+// reportShutdown reports a clean shutdown, so that the next start is admitted at once (D4).
 func (r *reporter) reportShutdown() {
 	s := r.s
 	if !r.connected.Load() {
@@ -228,8 +227,7 @@ type metadataPosition struct {
 	lastSave       time.Time // time of the last attempt to save
 }
 
-// recordPosition records the metadata service's Raft position, and saves it in the data directory
-// if a save is due.
+// recordPosition records the metadata service's Raft position, and saves it if a save is due.
 func (r *reporter) recordPosition(told string) {
 	if told == "" {
 		return // the service sent no position
@@ -261,8 +259,7 @@ func (r *reporter) savePosition() {
 // usageEvery is how often each volume's usage of this disk is computed.
 const usageEvery = 10 * time.Second
 
-// usageTracker tracks the volume usage that was reported to the metadata service (H21). Only heartbeats use
-// it.
+// usageTracker tracks the per-volume disk usage that heartbeats have reported (H21).
 type usageTracker struct {
 	known  map[block.VolumeID]VolumeUse // what the service has received; nil if nothing
 	latest map[block.VolumeID]VolumeUse // what the current heartbeat reports
@@ -309,7 +306,7 @@ func (u *usageTracker) acknowledge(wantsAll bool) {
 	}
 }
 
-// activeWriters returns, by volume, the highest epoch whose writer has sent a message
+// activeWriters returns, by volume, the highest fencing epoch in which a gateway has sent a message
 // to one of the segments since the last call (L13).
 func activeWriters(segments []*replica) map[block.VolumeID]block.VolumeEpoch {
 	writers := make(map[block.VolumeID]block.VolumeEpoch)

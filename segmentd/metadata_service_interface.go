@@ -28,8 +28,8 @@ type Registry interface {
 	// Error kinds: NotFound (the segment is not a member, or the volume was deleted), Fenced (the
 	// epoch was superseded), Unavailable.
 	Placed(ctx context.Context, disk block.DiskID, ref SegmentRef, epoch block.VolumeEpoch) (Placement, error)
-	// Card returns the current descriptor for a group's segments. Error kinds: NotFound,
-	// Unavailable.
+	// Card returns the copy of a group's metadata that its segments store, for disaster recovery.
+	// Error kinds: NotFound, Unavailable.
 	Card(ctx context.Context, v block.VolumeID, pg block.PGIndex) (segment.Card, error)
 	// Whole returns card with a flag which says that the volume has all its data, even if it was
 	// created from a backup. marked reports whether card already had the flag. An invalid card
@@ -131,8 +131,7 @@ type SegmentReport struct {
 	Pull      PullReport
 }
 
-// Pulls returns the combined progress and the number of the segments that are catching up from
-// their peers.
+// Pulls returns the combined progress and the number of the segments that are catching up.
 func (r *Report) Pulls() (sum PullReport, segments int) {
 	for i := range r.Segments {
 		p := &r.Segments[i].Pull
@@ -149,8 +148,7 @@ func (r *Report) Pulls() (sum PullReport, segments int) {
 	return sum, segments
 }
 
-// PullReport is the progress of a segment that is catching up from its peers. It is zero for any
-// other segment.
+// PullReport is the progress of a segment that is catching up from its peers, or zero.
 type PullReport struct {
 	Records block.ByteCount // payload received in records
 	Leaves  block.ByteCount // payload received as copied blocks
@@ -182,19 +180,16 @@ type Orders struct {
 	Seen string
 	// Trust lists the stale or damaged segments that an operator has declared complete.
 	Trust []Trusted
-	// PlaceUpTo is the disk usage, in percent, up to which new segments are placed here; 0 if not
-	// sent.
+	// PlaceUpTo is the disk usage, in percent, up to which segments are placed here; 0 if not sent.
 	PlaceUpTo int
 	// RepairRate limits the traffic between daemons, in bytes per second; 0 if not sent.
 	RepairRate block.ByteCount
-	// TellUses asks the daemon to report the usage of all volumes, because the metadata service
-	// does not have those figures.
+	// TellUses asks the daemon for the usage of all volumes, which the metadata service lacks.
 	TellUses bool
 	// Seek lists the volumes that have fewer copies on this disk than were assigned to it. The
 	// daemon should report which copies are missing.
 	Seek []block.VolumeID
-	// Ask lists daemons whose heartbeats are not arriving. This daemon should report whether it can
-	// reach them.
+	// Ask lists daemons whose heartbeats have stopped. This daemon reports whether it reaches them.
 	Ask []wireclient.Peer
 }
 

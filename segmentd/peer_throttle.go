@@ -151,7 +151,6 @@ func (t *throttle) sampleLoad() {
 	t.sampleLoadLocked(t.clock.Now())
 }
 
-// loaded reports whether there is any gateway load.
 func (t *throttle) loaded() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,8 +171,7 @@ func (t *throttle) sampleLoadLocked(now time.Time) {
 	m.looked, m.served = now, served
 }
 
-// peerTraffic limits the data that this daemon pulls from and sends to its peers, across all its
-// segments.
+// peerTraffic limits the data that all segments of this daemon exchange with their peers.
 type peerTraffic struct {
 	s         *Server
 	pullSlots chan struct{} // semaphore with one token per running pull
@@ -188,7 +186,6 @@ func (x *peerTraffic) init(s *Server) {
 	x.outbound.clock, x.outbound.served = s.clock, x.served
 }
 
-// setRepairRate applies the cluster's repair rate setting.
 func (x *peerTraffic) setRepairRate(rate block.ByteCount) {
 	x.inbound.limit.Store(uint64(rate))
 	x.outbound.limit.Store(uint64(rate))

@@ -35,8 +35,8 @@ func (c *conn) admitRead(h wire.Header, meta []byte, m *wire.Read) (*replica, er
 }
 
 // handleRead serves blocks as of the requested LSN (R11). If they are in memory, it replies
-// immediately. Otherwise a short read joins the round's batch (R32). A long one waits for the disk
-// inline if there is no other work, or else in a new goroutine.
+// immediately. Otherwise short reads wait for the disk together (R32), and a long one waits inline
+// if there is no other work, or else in a new goroutine.
 func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	var m wire.Read
 	rep, err := c.admitRead(h, meta, &m)
@@ -161,15 +161,13 @@ func newReadOp(c *conn, tag wire.Tag, rep *replica, n block.Count) *readOp {
 	return o
 }
 
-// recycle returns o to the pool, and releases its buffer if it still owns one.
 func (o *readOp) recycle() {
 	releaseBuffer(o.buf)
 	o.c, o.replica, o.buf, o.res.Buf = nil, nil, nil, nil
 	readOps.Put(o)
 }
 
-// finish reads the blocks that were not in memory, and queues the reply. It returns how long the
-// read took.
+// finish reads the blocks that were not in memory, queues the reply, and returns the time taken.
 func (o *readOp) finish() time.Duration {
 	s := o.c.s
 	start := s.clock.Now()

@@ -51,8 +51,8 @@ func (h *replica) enqueueLocked(ops []logstore.Op) *logstore.Ticket {
 	return h.disk.store.Enqueue(ops)
 }
 
-// ack returns an ack with the segment's position for the writer of epoch to, or a refusal if
-// that writer has been fenced. The caller must first wait until everything that the ack should
+// ack returns an ack with the segment's position for the gateway whose epoch is to, or a refusal if
+// a newer gateway has fenced it. The caller must first wait until everything that the ack should
 // cover is durable.
 func (h *replica) ack(to block.VolumeEpoch, stamp wire.Stamp) (wire.Ack, *wire.Refuse) {
 	st := h.log.State()
@@ -63,7 +63,6 @@ func (h *replica) ack(to block.VolumeEpoch, stamp wire.Stamp) (wire.Ack, *wire.R
 	}, stamp, h.catchingUp.Load())
 }
 
-// appendAck appends the encoded result of ack to b.
 func (h *replica) appendAck(b []byte, tag wire.Tag, to block.VolumeEpoch, stamp wire.Stamp) []byte {
 	ack, refuse := h.ack(to, stamp)
 	if refuse != nil {

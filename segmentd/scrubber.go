@@ -21,8 +21,7 @@ const (
 	// day. requestedScrubRate is the rate of a pass that an operator requested.
 	minScrubRate       = 1 * block.MiB
 	requestedScrubRate = 64 * block.MiB
-	// While the disk is busy, a step waits for busyDiskDelay, at most maxBusyDiskDelays times in a
-	// row.
+	// While the disk is busy, a step waits for busyDiskDelay, up to maxBusyDiskDelays times.
 	busyDiskDelay     = 20 * time.Millisecond
 	maxBusyDiskDelays = 25
 	// scrubPoll is the interval between checks whether a pass is due. repairRetry is the interval
@@ -175,8 +174,7 @@ func (c *scrubber) begin(asked bool) {
 	c.save()
 }
 
-// scrubLevel returns the level at which to log a pass over n bytes. A pass over a nearly empty log
-// is only worth a debug message.
+// scrubLevel returns the level at which to log a pass over n bytes: debug for a nearly empty log.
 func scrubLevel(n block.ByteCount) slog.Level {
 	if n < scrubStep {
 		return slog.LevelDebug
@@ -215,8 +213,7 @@ func (c *scrubber) step() {
 	}
 }
 
-// awaitIdleDisk waits a limited time for the disk to become idle. It returns false only if the daemon is
-// stopping.
+// awaitIdleDisk waits a limited time for an idle disk. It returns false if the daemon is stopping.
 func (c *scrubber) awaitIdleDisk() bool {
 	for range maxBusyDiskDelays {
 		if c.s.disk.store.Stats().Queued == 0 && c.s.disk.store.Flushing() == 0 && !c.s.diskReads.busy() {
@@ -237,8 +234,7 @@ func (c *scrubber) pause() time.Duration {
 	return state.pause(c.s.clock.Now(), state.Left, c.every)
 }
 
-// load restores the progress that the previous run saved. If the file is missing or unreadable, the
-// scrub starts over.
+// load restores the progress that the previous run saved. Without it, the scrub starts over.
 func (c *scrubber) load() {
 	raw, err := readFile(c.s.cfg.FS, path.Join(c.s.cfg.Dir, scrubFile))
 	if err != nil {

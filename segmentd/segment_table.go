@@ -54,7 +54,6 @@ func (g *segments) load(cluster block.ClusterID) error {
 	return nil
 }
 
-// find returns the segment with the given id, if it exists.
 func (g *segments) find(id block.SegmentID) (*replica, bool) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -62,7 +61,6 @@ func (g *segments) find(id block.SegmentID) (*replica, bool) {
 	return h, ok
 }
 
-// all returns all existing segments.
 func (g *segments) all() []*replica {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

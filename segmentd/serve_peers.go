@@ -82,7 +82,7 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// handleStanding reports how far the logs of the given segments reach. It fences no writer, so it
+// handleStanding reports how far the logs of the given segments reach. It changes nothing, so it
 // does not check the sender's epoch.
 func (c *conn) handleStanding(h wire.Header, meta []byte) error {
 	var m wire.Standing

@@ -167,16 +167,14 @@ func (s *Server) Identity() Identity { return s.id }
 // Store returns the log, or nil if it could not be opened.
 func (s *Server) Store() *logstore.Store { return s.disk.store }
 
-// LogStats returns the log's statistics, for metrics. They are all zero if the log could not be
-// opened.
+// LogStats returns the log's statistics, for metrics. They are zero if it could not be opened.
 func (s *Server) LogStats() logstore.Stats { return s.disk.stats() }
 
 // Failed returns the error that the disk failed with, or nil. After a failure, the segments report
 // nothing as complete (rule S3), and requests are refused with this error. Its kind is Unavailable.
 func (s *Server) Failed() error { return s.disk.failed() }
 
-// Done returns a channel that is closed when the daemon stops. If the daemon stopped by itself, Err
-// returns the reason.
+// Done returns a channel that is closed when the daemon stops. See Err for the reason.
 func (s *Server) Done() <-chan struct{} { return s.ctx.Done() }
 
 // Err returns the reason why the daemon stopped by itself, or nil.
@@ -212,7 +210,6 @@ func wake(ch chan struct{}) {
 	}
 }
 
-// accept accepts connections until the daemon stops.
 func (s *Server) accept() {
 	for {
 		nc, err := s.ln.Accept()

@@ -59,12 +59,9 @@ func (g *segments) markStale() error {
 	return nil
 }
 
-// checkRollback returns an error if the disk was rolled back. It compares the log's length with the
-// greatest length that this run of the daemon has reported to the metadata service. The log is
-// shorter if the machine was restored from a snapshot that included its memory (D5). A rollback
-// that was too small for the service to notice at registration is reported by a gateway instead
-// (D6). In both cases the daemon exits, and learns at its next start that the directory is stale.
-// Error kind: Stale.
+// checkRollback detects a disk that was rolled back while the daemon ran: its log is shorter than
+// it has reported (D5), or a gateway has found acknowledged writes missing (D6). The daemon then
+// exits, and learns at its next start that the directory is stale. Error kind: Stale.
 func (r *reporter) checkRollback(o *Orders) error {
 	switch has := r.s.disk.length(); {
 	case has != 0 && has < o.Length:

@@ -57,8 +57,7 @@ func (c *conn) handleWrite(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// convert verifies the payloads of the frame's records (B3), and converts them to log records in
-// f.recs.
+// convert verifies the checksums of the frame's records (B3), and converts them into f.recs.
 func (c *conn) convert(f *frame) error {
 	f.recs = f.recs[:0]
 	for i := range f.write.Records {
@@ -85,7 +84,7 @@ func logRecord(r *wire.Record) logstore.Record {
 	}
 }
 
-// ops returns the log operations for one message, in order. A newly promised epoch is logged before
+// ops returns the log operations for one message, in order. A new fencing epoch is logged before
 // everything that is done under it (R2).
 func ops(h *replica, v segment.Verdict, recs []logstore.Record) []logstore.Op {
 	steps := make([]logstore.Op, 0, 3)
@@ -203,7 +202,6 @@ func (c *conn) handleMend(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// decodePlain decodes a message that has no payload.
 func decodePlain(h wire.Header, meta []byte, decode func([]byte) error) error {
 	if h.PayloadLen != 0 {
 		return block.Errorf(block.Invalid, "%v frame must have no payload, but has %d bytes", h.Type, h.PayloadLen)

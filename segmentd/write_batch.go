@@ -129,7 +129,7 @@ func (r *round) finish() {
 	c.w.Flush()
 }
 
-// sendAck applies the writer's progress to the segment, and queues the ack.
+// sendAck applies the LSNs that the gateway has reported to the segment, and queues the ack.
 func (r *round) sendAck(a *pendingAck) {
 	if a.replica == nil {
 		return
@@ -193,7 +193,7 @@ func (f *finisher) idle() bool {
 	return !f.mu.busy
 }
 
-// pass hands r to the finisher, and returns an empty round. It blocks while the next round is full.
+// pass queues the batch of messages r, and returns an empty one. It blocks while the queue is full.
 func (f *finisher) pass(r *round) *round {
 	f.mu.Lock()
 	defer f.mu.Unlock()

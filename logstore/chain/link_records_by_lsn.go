@@ -20,14 +20,12 @@ type Entry[T any] struct {
 type Events[T any] interface {
 	// Join is called when e becomes the newest record of the path, and so visible to reads.
 	Join(e Entry[T])
-	// Leave is called when e, the newest record of the path, is annulled because another branch has
-	// won.
+	// Leave is called when e, the newest visible record, is annulled because another branch won.
 	Leave(e Entry[T])
 	// Settle is called when the floor (the oldest readable LSN) reaches or passes e, the oldest
 	// record of the path. e can then no longer be annulled.
 	Settle(e Entry[T])
-	// Drop is called when e, an annulled or pending record, is discarded because the floor has
-	// risen.
+	// Drop is called when e, an annulled or pending record, can never become visible again.
 	Drop(e Entry[T])
 }
 
@@ -58,14 +56,13 @@ type Chain[T any] struct {
 	path  []Entry[T]
 	start int
 
-	// branches holds the annulled records: their predecessors are all present, but they do not lead
-	// to the SCL.
+	// branches holds the annulled records: those on a fork of the history that a later gateway has
+	// abandoned. Their predecessors are all present.
 	branches map[block.LSN]Entry[T]
 	// pending holds the records that lack a predecessor. waiting indexes their LSNs by Prev.
 	pending map[block.LSN]Entry[T]
 	waiting map[block.LSN][]block.LSN
-	// unswept counts how often the floor has moved since pending was last swept for records that
-	// can no longer be linked.
+	// unswept counts the calls to sweepPending since it last searched for unlinkable records.
 	unswept int
 }
 
@@ -127,7 +124,6 @@ func (c *Chain[T]) OnPath(l block.LSN) bool {
 	return ok || l == c.floor
 }
 
-// find returns the index of l in c.Path.
 func (c *Chain[T]) find(l block.LSN) (int, bool) {
 	return slices.BinarySearchFunc(c.Path(), l, func(e Entry[T], l block.LSN) int { return cmp.Compare(e.LSN, l) })
 }
@@ -270,8 +266,7 @@ func (c *Chain[T]) link(e Entry[T], ev Events[T]) {
 	}
 }
 
-// wins reports whether the complete branch that ends at top should replace the current c.path. The
-// branch that ends at the highest LSN wins.
+// wins reports whether the branch that ends at top replaces c.path. The highest LSN wins.
 func (c *Chain[T]) wins(top block.LSN) bool {
 	if !mutant.On(mutant.HighestChild) {
 		return top > c.SCL()

@@ -7,8 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// SpillFrom is the size in bytes of the chunks in which a checkpoint's state file is written and
-// read.
+// SpillFrom is the chunk size, in bytes, for writing and reading a checkpoint's state file.
 const SpillFrom = LeavesPerWrite * LeafSize
 
 // Writer encodes the fields of a checkpoint's state in little-endian order. It hands its output to
@@ -49,7 +48,6 @@ func (w *Writer) location(l format.Location) {
 	w.u16(l.Flags)
 }
 
-// zeroes writes n zero bytes.
 func (w *Writer) zeroes(n int) { w.p = append(w.p, make([]byte, n)...) }
 
 func (w *Writer) flag(is bool) {
@@ -131,7 +129,6 @@ func (r *Reader) count(size int) int {
 	return n
 }
 
-// check marks the input as invalid unless ok is true.
 func (r *Reader) check(ok bool) {
 	if !ok {
 		r.p, r.Left, r.bad = nil, 0, true

@@ -34,8 +34,7 @@ type Position struct {
 // Positions holds a position in each of a store's two logs.
 type Positions struct{ Hot, Cold Position }
 
-// Part identifies a checkpoint file of index leaves, and gives the number of leaves that it has
-// room for.
+// Part identifies a checkpoint file of index leaves, and says how many leaves it has room for.
 type Part struct {
 	Generation Generation
 	Leaves     int
@@ -170,7 +169,6 @@ func (m *Manifest) decode(r *Reader) {
 	r.check(m.Generation != 0 && m.ordered() && (parts == 0 || m.Parts[parts-1].Generation <= m.Generation))
 }
 
-// ordered reports whether parts and files are in ascending order.
 func (m *Manifest) ordered() bool {
 	for i := range m.Parts {
 		if i > 0 && m.Parts[i].Generation <= m.Parts[i-1].Generation || m.Parts[i].Leaves > maxLeaves {
@@ -213,8 +211,7 @@ func (m *Manifest) Highest() format.FileSeq {
 	return top
 }
 
-// Behind reports whether the log file with header h lies entirely before p's position in that
-// file's log, hot or cold.
+// Behind reports whether the whole log file with header h lies before p's position in its log.
 func (p *Positions) Behind(h *format.FileHeader) bool {
 	if h.Kind == format.Cold {
 		return h.Seq < p.Cold.File

@@ -9,8 +9,7 @@ import (
 	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
-// Place is a record's position in the hot log: its batch, and the number of records before it in
-// that batch.
+// Place is a record's position in the log: its batch, and the number of records before it there.
 type Place struct {
 	Batch format.BatchSeq
 	Items int
@@ -94,8 +93,7 @@ const (
 	fillingSize  = 16
 	openSize     = 16
 	SlotSize     = 21
-	// maxLeaves limits the number of index leaves in one checkpoint file. It corresponds to 2 PiB
-	// of data.
+	// maxLeaves limits the index leaves in one checkpoint file, to those of 2 PiB of data.
 	maxLeaves = 1 << 30
 )
 
@@ -373,8 +371,7 @@ const (
 	LeavesPerWrite = 64
 )
 
-// LeavesSize returns the size of the first n index leaves of a checkpoint file, rounded up to whole
-// pages.
+// LeavesSize returns the size of n index leaves in a checkpoint file, rounded up to whole pages.
 func LeavesSize(n int) block.ByteCount {
 	return (block.ByteCount(n)*LeafSize + format.PageSize - 1) / format.PageSize * format.PageSize
 }

@@ -9,11 +9,9 @@ import (
 	"github.com/sextantdisk/sextant/internal/mutant"
 )
 
-// BatchHeader is the start of a batch, the unit that one fdatasync makes durable. A batch is a
-// frame of header pages, followed by the payload pages of its records, in order. Frames follow each
-// other without gaps. A batch is written only after the previous one is durable, so a valid frame
-// proves that all earlier ones were complete. Anything missing before a valid frame is damage, not
-// a torn tail (trap T14).
+// BatchHeader is the start of a batch (or frame), the unit that one fdatasync makes durable: header
+// pages, followed by the payload pages of its records, in order. Batches follow each other without
+// gaps. Ending explains how a torn one is told from damage.
 //
 // The header pages start with these 64 bytes. Bytes that are not listed are zero, and all integers
 // are little-endian.
@@ -135,7 +133,6 @@ func (d *Descriptor) At(f FileSeq, p PageNo) Location {
 	return l
 }
 
-// meta returns the bytes of metadata that d has per payload page.
 func (d *Descriptor) meta() int {
 	if d.Encrypted {
 		return EncryptedSize

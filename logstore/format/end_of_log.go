@@ -35,11 +35,8 @@ type rule struct {
 }
 
 // rules distinguishes the end of the log from a torn tail and from damage (trap T14). Exactly one
-// rule matches each ending.
-//
-// A batch is written only after the previous one is durable, so only the last batch of the log can
-// be torn. Anything that follows a batch proves that it was complete: a later frame, the start of
-// the next frame, or a next file.
+// rule matches each ending. A batch is written only after the previous one is durable, so anything
+// that follows a batch, even a torn one or a next file, proves that it was complete.
 var rules = [...]rule{
 	{"A: the file ends at the length that the next file records", func(e Ending) bool { return e.Sealed && e.AtEnd }, EndOfFile},
 	{"B: a closed file has a gap, with valid batches after it", func(e Ending) bool { return e.Sealed && !e.AtEnd && e.Later }, DamagedGap},

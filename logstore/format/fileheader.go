@@ -7,8 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// fileMagic begins each log file. Its line ending reveals a transfer that converted the file as
-// text.
+// fileMagic begins each log file. Its line ending reveals a transfer in text mode.
 const fileMagic = "SXTLOG\r\n"
 
 // FileKind identifies which of a store's two logs a file belongs to.

@@ -38,8 +38,7 @@ type SegIndex uint32
 // BatchSeq numbers the batches of one log consecutively, across all of its files.
 type BatchSeq uint64
 
-// Nonce is chosen at random each time a file is put to use, so pages from an earlier use have a
-// different one.
+// Nonce is chosen at random each time a file is put to use, to expose pages from an earlier use.
 type Nonce uint64
 
 const (

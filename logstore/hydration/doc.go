@@ -37,9 +37,6 @@
 // The contents and locations of leaves are handled by logstore, the choice of donors and the
 // decision that all leaves have arrived by segmentd/pull, and the chain by logstore/chain.
 //
-// Rejected alternative: a second index for leaves in transit. Every part of the store would have to
-// know about both.
-//
 // Invariants: the floor does not move while Still is true. Whole is called for a leaf only when all
 // its runs have arrived in order and no copy so far has been lost, and Mixed is called as soon as
 // another run of it arrives. The chain jumps only to a cut at or above its floor.

@@ -113,9 +113,9 @@ func (s *State) Start(floor block.LSN) Mark {
 // the chain at l.
 func (s *State) Mark(l block.LSN) Mark { return Mark{LSN: l, Copies: s.Copies, Round: s.Round} }
 
-// at reports whether s has made exactly the progress that m records. Comparing the number of Copy
-// records is not enough: an earlier round may have had as many, and the log may have lost both that
-// round's End and all Copy records of this round. That is why rounds are numbered.
+// at reports whether s has made exactly the progress that m records. Counting the copied ranges is
+// not enough: an earlier attempt (round) may have had as many, and the log may have lost both its
+// end and all ranges of this one.
 func (s *State) at(m Mark) bool {
 	return s.Copies == m.Copies && (s.Round == m.Round || mutant.On(mutant.AbandonedHydrationCounts))
 }
@@ -155,24 +155,21 @@ func (s *State) follows(x Index, m Mark) bool {
 	return x.Floor() <= m.LSN || mutant.On(mutant.FloorRisesDuringHydration)
 }
 
-// miss notes that the log has lost some records of the round that m belongs to.
+// miss notes that the log has lost records of the attempt to copy from peers that m belongs to.
 func (s *State) miss(x Index, m Mark) {
 	s.Round = max(s.Round, m.Round) // the next round gets a new number
 	s.Spoil(x)
 }
 
-// Spoil notes that the log has lost some Copy records, so everything must be copied again.
+// Spoil notes that the log has lost some blocks copied from peers, so all must be copied again.
 func (s *State) Spoil(x Index) {
 	x.Forget()
 	*s = State{On: true, Spoiled: true, Round: s.Round, High: s.High, First: s.First, Solid: s.Solid}
 }
 
-// Copy applies a range of copied blocks that are already in the index. An index leaf is complete
-// when its last range has arrived and none is missing.
-//
-// A leaf may arrive twice. The peer that sends it may fail before the whole leaf is known to be on
-// disk, and a second peer may send it as of an older LSN. The leaf then has only what the second
-// peer had.
+// Copy applies a range of copied blocks that are already in the index. An index leaf (2 MiB) is
+// complete when all its ranges have arrived. If its sender fails, a second peer may send the leaf
+// again as of an older LSN. The leaf then has only what the second peer had.
 func (s *State) Copy(x Index, r Run) {
 	if !s.On {
 		s.Spoil(x) // the Begin record was lost

@@ -11,8 +11,7 @@ import (
 // bytes per block more than the finished index.
 type Drafts struct{ slots []draftSlot }
 
-// draftSlot is one index leaf (2 MiB): the latest record that wiped all of it, and the per-block
-// state.
+// draftSlot is one index leaf (2 MiB): the latest record that wiped all of it, and its blocks.
 type draftSlot struct {
 	lsn   block.LSN
 	flags uint16

@@ -12,14 +12,10 @@ import (
 	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
-// Index tracks where the blocks of one segment are stored: the chain of its records above the floor
-// (the oldest readable LSN), the block versions that those records wrote, and each block's version
-// as of the floor. It does no I/O, and is guarded by the segment's lock.
-//
-// Index implements chain.Events for its own chain. A record becomes visible when it is linked into
-// the chain, becomes invisible when it is annulled, and moves to Settled when the floor passes it.
-// So what a read sees depends only on LSNs, never on the order of arrival or the order in the log
-// (rule R19).
+// Index tracks where the blocks of one segment are stored. It implements chain.Events: a record
+// becomes visible when all its predecessors are present, becomes invisible if a later gateway
+// discards it, and moves to Settled when the oldest readable LSN passes it. So what a read sees
+// depends only on LSNs, never on the order of arrival (rule R19). The segment's lock guards it.
 type Index struct {
 	Chain   chain.Chain[Version]
 	Recent  blockmap.Recent
@@ -75,7 +71,7 @@ func (x *Index) Add(e chain.Entry[Version]) chain.Verdict {
 	return verdict
 }
 
-// Join makes a record's versions visible.
+// Join makes a record's blocks visible to reads, once all its predecessors are present.
 func (x *Index) Join(e chain.Entry[Version]) {
 	v := &e.Value
 	if v.Type == format.TypeEpochOpen {
@@ -92,7 +88,7 @@ func (x *Index) Join(e chain.Entry[Version]) {
 	}
 }
 
-// Leave makes a record's versions invisible again.
+// Leave hides a record's blocks again, because a later gateway has discarded the record.
 func (x *Index) Leave(e chain.Entry[Version]) {
 	v := &e.Value
 	if v.Type == format.TypeEpochOpen {
@@ -110,7 +106,7 @@ func (x *Index) Leave(e chain.Entry[Version]) {
 	}
 }
 
-// Drop discards an annulled or pending record.
+// Drop releases the blocks of a record that can never become visible.
 func (x *Index) Drop(e chain.Entry[Version]) {
 	e.Value.References(func(l format.Location, n int) { x.account(l, -n) })
 }
@@ -257,7 +253,6 @@ func (x *Index) Weigh() {
 	}
 }
 
-// account counts n blocks at l.
 func (x *Index) account(l format.Location, n int) {
 	if x.Accounts != nil {
 		x.Accounts.Add(l, n)
@@ -282,31 +277,25 @@ func (x *Index) Spoil() { x.Hydration.Spoil(leafIndex{x}) }
 // leafIndex adapts an Index to hydration.Index.
 type leafIndex struct{ x *Index }
 
-// Floor implements hydration.Index.
 func (l leafIndex) Floor() block.LSN { return l.x.Chain.Floor() }
 
-// Raise implements hydration.Index.
 func (l leafIndex) Raise(lsn block.LSN) bool {
 	return l.x.Chain.OnPath(lsn) && l.x.Chain.SetFloor(lsn, l.x)
 }
 
-// Jump implements hydration.Index.
 func (l leafIndex) Jump(lsn block.LSN) bool { return l.x.Chain.Jump(lsn, l.x) }
 
-// Forget implements hydration.Index.
 func (l leafIndex) Forget() { l.x.Settled.Forget() }
 
-// Mixed implements hydration.Index.
 func (l leafIndex) Mixed(leaf int) { l.Whole(leaf, 0) }
 
-// Whole implements hydration.Index.
 func (l leafIndex) Whole(leaf int, lsn block.LSN) {
 	if lsn >= l.x.Settled.MaxLSN(leaf) || !mutant.On(mutant.OverwrittenLeafKeepsLSN) {
 		l.x.Settled.SetMaxLSN(leaf, lsn)
 	}
 }
 
-// CopyRun applies a COPY record whose payload starts at loc.
+// CopyRun adds blocks that were copied from a peer (a COPY record), whose payload starts at loc.
 func (x *Index) CopyRun(d *format.Descriptor, sums []block.Sum, loc format.Location) {
 	first := block.Index(d.Block)
 	switch {

@@ -66,8 +66,7 @@ func (v *Version) Place(i int) format.Location {
 	return v.Loc.Plus(i)
 }
 
-// Move sets the location of block i to the location to, if it still equals from. It reports whether
-// it did.
+// Move changes the location of block i, if it still equals from, and reports whether it did.
 func (v *Version) Move(i int, from, to format.Location) bool {
 	if v.Type != format.TypeWrite || i < 0 || i >= int(v.Count) || v.Place(i) != from {
 		return false

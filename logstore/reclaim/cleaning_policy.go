@@ -27,7 +27,7 @@ const MostMoves Moves = 2
 func (m Moves) Next() Moves { return min(m+1, MostMoves) }
 
 // maxLiveFraction is the most live data that a file may have and still be cleaned, as a fraction of
-// what fits in a cold file (a file that the cleaner fills with moved blocks).
+// what fits in one of the cleaner's output files.
 const maxLiveFraction = 0.95
 
 // Worth reports whether cleaning the file would free a meaningful amount of space. Without this
@@ -40,21 +40,15 @@ type Choice struct {
 	Into   Moves          // how often the open cold file's blocks were moved; 0 matches any
 }
 
-// sameMovesBias favors files whose blocks will have been moved as often as the blocks in the open
-// cold file. Any other file must score this many times as high to be chosen.
+// sameMovesBias groups blocks of similar lifetime. A file whose blocks were moved a different
+// number of times than those in the cleaner's output file must score this many times as high.
 const sameMovesBias = 1.4
 
 // Of returns the index of the best candidate to clean next, or false if there is none. If may is
 // not nil, only candidates for which it returns true are considered.
 //
-// The score is benefit over cost, (1-u)*age/(1+u), where u is the live fraction. The benefit is the
-// space freed times how long the data is likely to stay unchanged. The cost is that of reading the
-// file and writing its live part. A file's age is the number of files started since, which needs no
-// clock and survives a restart.
-//
-// A file whose blocks have been moved as often as those in the open cold file is preferred, unless
-// another scores more than sameMovesBias times as high. Cold files thus fill with similar blocks,
-// which either die soon or stay.
+// The score is the space freed, times the data's age, over the cost of reading the file and writing
+// its live fraction u: (1-u)*age/(1+u). See docs/internals/log-store.md, "Which file".
 func (c Choice) Of(candidates []Candidate, may func(i int) bool) (best int, ok bool) {
 	top, topLike, like := 0.0, 0.0, 0
 	for i := range candidates {
@@ -122,8 +116,7 @@ const MostTogether = 16
 // freeing causes file system work that delays clients.
 func (r Room) Together() int { return min(MostTogether, 1+max(0, r.Free-r.Reserve)/3) }
 
-// maxPause is the cleaner's pause between chunks when it is in no hurry and clients are using the
-// disk.
+// maxPause is the cleaner's pause between chunks while clients write and space is not urgent.
 const maxPause = 8 * time.Millisecond
 
 // Rest returns how long the cleaner should pause after a chunk. busy says whether clients are

@@ -6,8 +6,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// fetchRecords requests the next page of records, or switches to copying blocks if no peer has that
-// page.
+// fetchRecords requests the next page of records, or copies blocks instead if no peer has it.
 func (m *Machine) fetchRecords() {
 	if m.empty || m.mixed {
 		m.discover() // the current blocks are smaller than the full history of records
@@ -39,8 +38,7 @@ func (m *Machine) fetchRecords() {
 	}
 }
 
-// someSettled reports whether a peer's floor (oldest readable LSN) is beyond the last record
-// received.
+// someSettled reports whether a peer's oldest readable LSN is beyond the last record received.
 func (m *Machine) someSettled() bool {
 	for i := range m.peers {
 		if d := &m.peers[i]; m.usable(Peer(i)) && d.Readable != unknown && d.Readable > m.after {
@@ -91,8 +89,7 @@ func (m *Machine) mayHaveRecords(p Peer) bool {
 	return m.usable(p) && d.SCL > m.after && d.reaches(m.after)
 }
 
-// recordDonor returns the peer to ask for records, or -1. It prefers a peer that is certain to have
-// them.
+// recordDonor returns the peer to ask for records, or -1. It prefers one that certainly has them.
 func (m *Machine) recordDonor() Peer {
 	sure := m.best(func(d *donor) bool { return d.Readable <= m.after && d.SCL > m.after && !d.noLog }, higher)
 	if sure >= 0 {
@@ -124,8 +121,7 @@ func (m *Machine) handlePage(in *Input) {
 	}
 }
 
-// switchToLeaves switches from fetching records to copying the changed blocks, a leaf (2 MiB) at a
-// time.
+// switchToLeaves switches from fetching records to copying the changed blocks, 2 MiB at a time.
 func (m *Machine) switchToLeaves() {
 	switch {
 	case !m.allReported():

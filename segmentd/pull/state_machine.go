@@ -13,8 +13,7 @@ const (
 	MaxDonors = 5
 	// Window limits the pages of records that are requested but not yet on disk.
 	Window = 4
-	// LeafWindow limits the leaves (2 MiB block ranges) per peer that are requested but not yet on
-	// disk.
+	// LeafWindow limits the 2 MiB block ranges per peer that are requested but not yet on disk.
 	LeafWindow = 3
 	// MaxRounds limits how often changed blocks are copied again because the peers have already
 	// discarded the records that were written during the previous copy.
@@ -130,7 +129,6 @@ func (m *Machine) Describe() string {
 		m.phase, m.upTo, m.scl, m.after, m.rounds, len(m.todo)+m.inFlight, m.total, m.cut)
 }
 
-// fail ends the pull with an error.
 func (m *Machine) fail(kind block.Kind, format string, args ...any) {
 	m.phase, m.err = Failed, block.Errorf(kind, format, args...)
 }
@@ -154,8 +152,7 @@ func (m *Machine) discover() {
 	}
 }
 
-// allReported reports whether the peers have been discovered, and each has reported its position or
-// failed.
+// allReported reports whether all peers are known, and each has reported its position or failed.
 func (m *Machine) allReported() bool {
 	if !m.found {
 		return false

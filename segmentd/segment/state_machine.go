@@ -73,10 +73,9 @@ type Verdict struct {
 	Meta *Meta
 }
 
-// Hears returns a refusal if the writer has joined over a newer connection than from, and nil
-// otherwise (D11). A gateway redials only after its connection has closed. So a message on the
-// older connection comes from another process with the same epoch, as when a running gateway's
-// machine was cloned. Both processes would assign the same LSNs, so only one may be accepted.
+// Hears returns a refusal if the gateway has joined over a newer connection than from, and nil
+// otherwise. The older connection then belongs to a clone with the same epoch, which would assign
+// the same LSNs (D11).
 func (c *Core) Hears(id *wire.Identity, from Connection) *wire.Refuse {
 	if id.Epoch != c.promised || from >= c.writerConn || mutant.On(mutant.OldConnectionAccepted) {
 		return nil
@@ -87,7 +86,7 @@ func (c *Core) Hears(id *wire.Identity, from Connection) *wire.Refuse {
 	return r
 }
 
-// Joined records that a JOIN on the given connection was admitted.
+// Joined records that a gateway has opened the segment over the given connection.
 func (c *Core) Joined(from Connection) { c.writerConn = max(c.writerConn, from) }
 
 // Admit decides on a writer's message that goes to the log: JOIN, WRITE or PING. If the message has
@@ -244,8 +243,8 @@ func (c *Core) Trust() bool {
 	return true
 }
 
-// Keep stores card if it is newer than the current descriptor. It reports whether it did, in which
-// case the caller must log the Meta.
+// Keep stores card, a copy of the volume's metadata, if it is newer than the current one. It
+// reports whether it did, in which case the caller must log the Meta.
 func (c *Core) Keep(card Card) bool {
 	if card.Text == "" || len(card.Text) > MaxCard || c.meta.Card == card || card.Member < c.meta.Card.Member {
 		return false

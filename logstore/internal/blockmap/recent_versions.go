@@ -65,8 +65,7 @@ func (r *Recent) below(i uint32, at block.LSN) *Version {
 	return nil
 }
 
-// Near is a view of an aligned group of Neighbours adjacent blocks. It is valid until the next
-// change.
+// Near is a view of an aligned group of Neighbours adjacent blocks, valid until the next change.
 type Near struct {
 	recent *Recent
 	group  *group
@@ -148,7 +147,6 @@ func (r *Recent) Shift(b block.Index) Version {
 	return n.Version
 }
 
-// release frees a node that has been unlinked from its list.
 func (r *Recent) release(i uint32) {
 	if r.nodes[i].Place.Kind().HasData() {
 		r.data--
