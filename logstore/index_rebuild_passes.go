@@ -226,10 +226,7 @@ func (f *partialRecord) version() (v index.Version, ok bool) {
 
 func (b *rebuild) buildIndexes() {
 	for _, m := range b.segs {
-		if b.damaged {
-			return
-		}
-		if !m.build() {
+		if !b.damaged && !m.build() {
 			b.noteDamage(Damage{Kind: DamageOrphan, File: "the log", Segment: m.g.id})
 		}
 	}

@@ -222,7 +222,8 @@ func (s *Server) onDiskFailure() {
 func (s *Server) watch() {
 	s.repeat(watchEvery, watchEvery, s.disk.checkNow, func() {
 		s.clients.closeStalled(s.clock.Now(), s.log)
-		s.peerTraffic.sampleLoad()
+		s.peerTraffic.inbound.sampleLoad()
+		s.peerTraffic.outbound.sampleLoad()
 		s.disk.check()
 	})
 }

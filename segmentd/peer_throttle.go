@@ -191,12 +191,6 @@ func (x *peerTraffic) setRepairRate(rate block.ByteCount) {
 	x.outbound.limit.Store(uint64(rate))
 }
 
-// sampleLoad samples the load; see throttle.sampleLoad.
-func (x *peerTraffic) sampleLoad() {
-	x.inbound.sampleLoad()
-	x.outbound.sampleLoad()
-}
-
 // served returns the bytes that gateways have read and written here since the daemon started. Data
 // from peers is subtracted as soon as it is enqueued in the log. If it were subtracted only once
 // durable, the data in flight would look like gateway load, and a pull would throttle itself.

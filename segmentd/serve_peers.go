@@ -12,12 +12,6 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// admitDonor returns the segment that a peer wants data from, if the peer may have that data (R20).
-// Otherwise it sends a refusal and returns nil.
-func (c *conn) admitDonor(tag wire.Tag, id *wire.Identity) *replica {
-	return c.admit(tag, id, (*segment.Core).AdmitFetch)
-}
-
 // handleLeaves lists the index leaves (2 MiB ranges of blocks) that have changed in this segment
 // since a given LSN (R21).
 func (c *conn) handleLeaves(h wire.Header, meta []byte) error {
@@ -25,7 +19,7 @@ func (c *conn) handleLeaves(h wire.Header, meta []byte) error {
 	if err := decodePlain(h, meta, m.Decode); err != nil {
 		return err
 	}
-	rep := c.admitDonor(h.Tag, &m.Identity)
+	rep := c.admit(h.Tag, &m.Identity, (*segment.Core).AdmitFetch)
 	if rep == nil {
 		return nil
 	}
@@ -49,7 +43,7 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 	if err := decodePlain(h, meta, m.Decode); err != nil {
 		return err
 	}
-	rep := c.admitDonor(h.Tag, &m.Identity)
+	rep := c.admit(h.Tag, &m.Identity, (*segment.Core).AdmitFetch)
 	if rep == nil {
 		return nil
 	}
@@ -157,7 +151,7 @@ func (c *conn) handleFetch(h wire.Header, meta []byte) error {
 	if err := decodePlain(h, meta, m.Decode); err != nil {
 		return err
 	}
-	rep := c.admitDonor(h.Tag, &m.Identity)
+	rep := c.admit(h.Tag, &m.Identity, (*segment.Core).AdmitFetch)
 	if rep == nil {
 		return nil
 	}

@@ -221,11 +221,10 @@ func (s *Segment) decodeLeaves(r *Reader) {
 	r.check(n <= int(format.MaxBlocks/blockmap.LeafBlocks))
 	for no := range n {
 		l := blockmap.SavedLeaf{No: no, MaxLSN: r.lsn()}
-		switch kind := format.RunKind(r.u8()); kind {
-		case format.RunZero:
+		kind := format.RunKind(r.u8())
+		r.check(kind == format.RunZero || kind == format.RunHole)
+		if kind == format.RunZero {
 			l.Rest = blockmap.Zero
-		default:
-			r.check(kind == format.RunHole)
 		}
 		l.Saved = blockmap.Saved{Part: r.u32(), At: r.u32(), Sum: r.sum()}
 		if r.bad {
