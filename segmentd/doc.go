@@ -29,8 +29,7 @@
 //
 // A disk failure stops the log, but not the daemon, which then refuses requests and reports the
 // reason (S3, disk_health.go). A disk reports in its acks that it is full before it has to refuse records.
-// The scrubber and reads find damaged blocks, which are repaired from peers (S1, S2: scrubber.go,
-// block_repair.go).
+// The scrubber and reads find damaged blocks, which are repaired from peers (S1, S2, scrubber.go).
 //
 // Close stops all of the daemon's goroutines, and waits for them.
 package segmentd
