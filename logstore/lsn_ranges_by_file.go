@@ -61,7 +61,6 @@ func (g *segmentSpans) row(f format.FileSeq) int {
 	return max(0, sort.Search(last, func(i int) bool { return g.rows[i].files[0] > f })-1)
 }
 
-// find returns the span of file f, or nil.
 func (g *segmentSpans) find(f format.FileSeq) *ckpt.Span {
 	if g == nil || len(g.rows) == 0 {
 		return nil
@@ -280,7 +279,6 @@ func (t *spanTable) pairs() int {
 // memory returns the approximate size of the table in bytes.
 func (t *spanTable) memory() block.ByteCount { return block.ByteCount(t.pairs()) * ckpt.SpanSize }
 
-// segmentsIn returns the segments that file f mentions, with their spans.
 func (t *spanTable) segmentsIn(f format.FileSeq) (segs []ckpt.SegmentSpan) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,9 +12,8 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// zeroer is the goroutine that zero-fills the hot log ahead of its append position, the head, and
-// prepares the next log file before it is needed. While it is far enough ahead, it paces itself to
-// leave the disk to other I/O. It runs from Open to Close.
+// zeroer is the goroutine that zero-fills the log ahead of its append position, and prepares the
+// next log file. It paces itself to leave the disk to other I/O, and runs from Open to Close.
 type zeroer struct {
 	store *Store
 	head  atomic.Pointer[logFile]

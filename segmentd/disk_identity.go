@@ -177,11 +177,9 @@ type StartID [16]byte
 // maxFormerStarts bounds Identity.Former.
 const maxFormerStarts = 100
 
-// startsFile duplicates the start ids in identity.json. Releases before cluster version 5 drop
-// those ids when they increment the boot number, even if they then refuse the directory as too new.
-// Without the ids, the next start would appear to come from another copy of the directory (D2), and
-// its segments would be marked stale. If all machines were downgraded, that would hit every segment
-// in the cluster.
+// startsFile duplicates the start ids in identity.json, which releases before cluster version 5
+// drop. Without the ids, the next start would appear to come from a clone of the directory (D2), so
+// a downgrade of all machines would mark every segment in the cluster as stale.
 const startsFile = "identity.starts"
 
 // beginStart increments the boot number and picks a new start id. The identity must be saved before

@@ -9,10 +9,8 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// A daemon whose heartbeats stop may still be alive, with only its path to the metadata service
-// broken. So the service asks other daemons whether they can reach it.
-
-// prober tracks the running reachability probes, and the results not yet reported.
+// prober probes other daemons for the metadata service, which asks because a daemon whose
+// heartbeats stop may be alive, with only its path to the service broken.
 type prober struct {
 	mu struct {
 		sync.Mutex

@@ -230,8 +230,8 @@ func (o *readOp) setData(runs []logstore.Run, sums []block.Sum, seals []block.Ci
 	o.data.Runs = out
 }
 
-// longWait is the wait for the disk after which the finished replies of a batch are sent without
-// waiting for the rest. Beside such a wait, an extra send costs nothing.
+// longWait is the disk wait after which a batch's finished replies are sent ahead of the rest
+// (R32).
 const longWait = time.Millisecond
 
 // readBatch holds the short reads of one round that missed the page cache. They wait for the disk

@@ -169,9 +169,7 @@ func (r *round) abandon() {
 }
 
 // finisher waits for the disk while the connection's goroutine receives the next batch of messages
-// (a round). Without it, receiving and writing large frames would alternate instead of overlapping.
-// Frames that arrive while a round is being written join the next round, which therefore grows when
-// the disk is slow.
+// (a round), so that receiving and writing overlap. The next round grows when the disk is slow.
 type finisher struct {
 	tasks sync.WaitGroup
 

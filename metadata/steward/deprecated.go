@@ -28,7 +28,5 @@ type (
 	Watch = repair.Watch
 )
 
-// The released functions and variables.
-var (
-	StandardTimes = repair.StandardTimes
-)
+// StandardTimes is [repair.StandardTimes].
+var StandardTimes = repair.StandardTimes

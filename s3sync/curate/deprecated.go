@@ -14,7 +14,5 @@ type (
 	Curator = compactor.Compactor
 )
 
-// The released functions and variables.
-var (
-	New = compactor.New
-)
+// New is [compactor.New].
+var New = compactor.New

@@ -20,10 +20,8 @@ type (
 	Peer = wireclient.Peer
 )
 
-// The released constants.
-const (
-	DialTimeout = wireclient.DialTimeout
-)
+// DialTimeout is [wireclient.DialTimeout].
+const DialTimeout = wireclient.DialTimeout
 
 // The released functions and variables.
 var (

@@ -27,7 +27,5 @@ const (
 	ReopenCount = crypt.ReopenCount
 )
 
-// The released functions and variables.
-var (
-	New = crypt.New
-)
+// New is [crypt.New].
+var New = crypt.New

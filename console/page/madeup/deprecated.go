@@ -7,7 +7,5 @@ package madeup
 
 import "github.com/sextantdisk/sextant/internal/consoletest"
 
-// The released functions and variables.
-var (
-	States = consoletest.States
-)
+// States is [consoletest.States].
+var States = consoletest.States
