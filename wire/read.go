@@ -90,7 +90,7 @@ func (m *Read) Decode(meta []byte, typ Type) error {
 	case flags&^(readHome|readMending|readBare|readSince) != 0:
 		d.fail("unknown flags %#x", flags)
 	case flags&readSince != 0 && (!m.Mending || m.Since == 0 || m.Since > m.At):
-		d.fail("the LSN range %v to %v is invalid, or the read is not for a block repair", m.Since, m.At)
+		d.fail("invalid LSN range %v to %v: a range must be ascending, and only block repairs may have one", m.Since, m.At)
 	case m.Count == 0 || uint64(m.Block)+uint64(m.Count) > 1<<32:
 		d.fail("the read at block %d of %d blocks is out of range", m.Block, m.Count)
 	case typ == TypeRead && m.Count > MaxReadBlocks:
