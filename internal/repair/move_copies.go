@@ -11,7 +11,7 @@ import (
 )
 
 // Healthy copies move to other disks of their zone to free space (full_disk.go) or to rebalance
-// (balance.go). Both use each disk's projected load, so a round does not repeat a move that is
+// (rebalance_disks.go). Both use each disk's projected load, so a round does not repeat a move that is
 // already in progress.
 
 // incompleteReason is the reason why no copy moves although there is room.

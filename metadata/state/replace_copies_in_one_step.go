@@ -9,7 +9,7 @@ import (
 )
 
 // The two commands in this file replace copies in one step, without the two quorum sets of
-// membership_change.go. They exist for cases in which the two-step change could never finish. They are safe
+// pg_membership_change.go. They exist for cases in which the two-step change could never finish. They are safe
 // because the replaced copies hold nothing that the group needs.
 
 // OneStepLevel is the first cluster version with the commands PlaceAgain and RebuildCopy.

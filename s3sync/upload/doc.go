@@ -10,7 +10,7 @@
 // A gateway has one [Archive], which follows the [Plan]: the cluster's backup settings. Each open
 // volume has a volumeBackup, which runs one session at a time. A session is the upload of one volume to
 // one store. It finds the end of the stored history and registers with the metadata service
-// (resume.go), takes restore points (restore_point.go), stores packs in order (put_packs.go), and checks that
+// (resume.go), takes restore points (take_restore_point.go), stores packs in order (put_packs.go), and checks that
 // they stay readable (detect_lost_objects.go). It outlives its volume until the last pack is stored.
 //
 // A session's head is the last pack that is stored with all its predecessors. "The record" is the

@@ -42,7 +42,7 @@ type memory struct {
 		awaited      map[block.VolumeID]chan struct{}     // closed and removed when the lease changes
 		wantedPoints map[block.VolumeID]uint64            // ids of pending restore point requests
 		orphans      map[block.VolumeID]map[string]orphan // see lease_takeover.go
-		writers      map[block.VolumeID]activity          // see lease.go
+		writers      map[block.VolumeID]activity          // see volume_lease.go
 		slow         map[block.NodeID]bool                // nodes with slow disks, set by the repair loop
 		unreachable  map[block.NodeID]bool                // also set by the repair loop
 		revoked      map[block.NodeID]time.Time           // when each node last called with a revoked certificate
