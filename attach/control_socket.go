@@ -48,7 +48,6 @@ func Claim(volume string) (*net.UnixListener, error) {
 	return l, nil
 }
 
-// request is a control message to a helper.
 type request struct {
 	Stop   bool      `json:"stop"`
 	Change *Settings `json:"change,omitempty"`
@@ -190,7 +189,6 @@ func Stop(volume string) error {
 	return block.Errorf(block.Unavailable, "the attach helper of volume %s did not exit", volume)
 }
 
-// helperPID returns the process id of a volume's helper, or 0 if there is none.
 func helperPID(volume string) (pid int, err error) {
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: controlName(volume), Net: "unix"})
 	if err != nil {

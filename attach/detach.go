@@ -16,7 +16,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// detachTimeout is how long the kernel may take to release a device.
 const detachTimeout = 10 * time.Second
 
 // Detach detaches a volume. It stops the helper first, so that the helper does not give the device

@@ -101,7 +101,6 @@ func (s *socket) shutdown() {
 	})
 }
 
-// relayBytes is the size of a relay's buffer for each direction.
 const relayBytes = 256 << 10
 
 // relay copies traffic between the kernel, which does not speak TLS, and a gateway (A14). The

@@ -88,7 +88,6 @@ func (d Device) XFSTwin() (twin Mount, found bool, err error) {
 	return twin, false, err
 }
 
-// xfsUUID returns the UUID from the device's XFS superblock, if it has one.
 func xfsUUID(device string) (id [16]byte, is bool) {
 	f, err := os.Open(device)
 	if err != nil {

@@ -77,7 +77,6 @@ const (
 	evNotSwitched               // none did, or the current gateway is among them
 )
 
-// actions is the set of actions that a step requests.
 type actions struct {
 	dial    bool // connect to the gateway with index stateMachine.current
 	close   bool // shut down the old socket, which may still be alive

@@ -380,7 +380,6 @@ func (k *Supervisor) Status() Status {
 	return k.mu.status
 }
 
-// setStatus records in the status which gateway is in use, or why none is.
 func (k *Supervisor) setStatus(gateway, why string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

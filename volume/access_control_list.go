@@ -30,7 +30,6 @@ type accessState struct {
 	attachmentsList metadata.AccessNumber
 }
 
-// caller returns the client's identity in the form that access lists use.
 func (c *Client) caller() metadata.Caller {
 	return metadata.Caller{Certificate: c.Certificate, Name: c.Name, Local: c.Local, Role: c.Role}
 }

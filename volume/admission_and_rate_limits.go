@@ -88,7 +88,6 @@ func (a *admission) release(n block.ByteCount) {
 	}
 }
 
-// close wakes all waiters and makes them fail.
 func (a *admission) close() {
 	a.mu.Lock()
 	a.mu.closed = true

@@ -40,7 +40,6 @@ type ackReader struct {
 	}
 }
 
-// ackStream is the reading side of one live record connection.
 type ackStream struct {
 	l    *link
 	sock *pollset.Socket
@@ -124,7 +123,6 @@ func (a *ackReader) stopped() bool {
 	return a.mu.over != nil
 }
 
-// run reads replies until the poll set is closed.
 func (a *ackReader) run() {
 	var b outbox
 	var keys []pollset.Key
@@ -335,7 +333,6 @@ func (g *group) awaitTurnsLocked(members quorum.Votes) {
 // groupLinks implements pg.Links for a group.
 type groupLinks group
 
-// conn returns the record connection to member m, or nil.
 func (g *groupLinks) conn(m quorum.Member) *recordConn {
 	if l := g.membership.Load().links[m]; l != nil {
 		return l.out.Load()

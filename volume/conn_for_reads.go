@@ -57,7 +57,6 @@ type replyHandler interface {
 	overdue(b *outbox, l *link)
 }
 
-// readConn is the read connection of a link.
 type readConn struct {
 	l   *link
 	out atomic.Pointer[batchwriter.Writer]
@@ -82,12 +81,6 @@ func (c *readConn) init(l *link) {
 	c.l = l
 	c.ewma.Store(int64(initialLatency))
 	c.p95.Store(int64(10 * initialLatency))
-}
-
-func (c *readConn) flush() {
-	if w := c.out.Load(); w != nil {
-		w.Flush()
-	}
 }
 
 // silence returns how long the daemon has not replied. It is meaningful only while requests are
@@ -196,7 +189,6 @@ func (c *readConn) failAll(err error) {
 	b.run()
 }
 
-// readReplies reads replies from the read connection until it closes.
 func (c *readConn) readReplies(r *wire.Reader) error {
 	var b outbox
 	defer b.run()
@@ -313,7 +305,6 @@ func (p *Pool) hedge() {
 	}
 }
 
-// reading reports whether any daemon has an outstanding read.
 func (p *Pool) reading() bool {
 	return slices.ContainsFunc(p.all(), func(l *link) bool { return l.reads.inFlight.Load() > 0 })
 }

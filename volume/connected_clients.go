@@ -164,7 +164,6 @@ func (g *AdmittedClient) Watch(p Peer) {
 // NewHandle returns a handle for the client.
 func (g *AdmittedClient) NewHandle() *Handle { return &Handle{v: g.v, client: g} }
 
-// connected returns the connected clients.
 func (s *clientSet) connected() (all []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

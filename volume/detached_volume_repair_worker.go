@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/volume/pg"
 )
 
@@ -84,12 +85,8 @@ func runWorker(ctx context.Context, id block.VolumeID, cfg Config, work func(*Vo
 // repairIdleTime. It returns early if the volume is taken over or ctx is done.
 func (v *Volume) repairUntilIdle(ctx context.Context) {
 	for busy := v.now(); v.now() < busy+repairIdleTime; {
-		select {
-		case <-ctx.Done():
+		if !clock.SleepOrWake(ctx, v.cfg.Pool.cfg.Clock, repairPollInterval, v.ctx.Done()) || v.ctx.Err() != nil {
 			return
-		case <-v.ctx.Done():
-			return
-		case <-v.cfg.Pool.cfg.Clock.After(repairPollInterval):
 		}
 		if len(v.reconfigurer.inProgress()) > 0 || len(v.opener.unopened()) > 0 || v.catchingUp() {
 			busy = v.now()

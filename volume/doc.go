@@ -12,7 +12,7 @@
 // LSN, and Kick sends the batched records. Acks from all links are read and completed by one
 // goroutine per four processors.
 //
-// Terms (see also docs/concepts/glossary.md):
+// Terms (docs/concepts/glossary.md defines ring, floor, leaf and cipher metadata):
 //   - A volume ends when it is closed, fenced or otherwise unusable in this epoch.
 //   - The I/O timeout (Config.Hold) is how long a request waits for a quorum before it fails.
 //   - A group is placed when the metadata service has chosen nodes for it, which happens at its
@@ -21,11 +21,7 @@
 //     which needs a read-modify-write.
 //   - A run of blocks (wire.Run) is a range of adjacent blocks that are all data, all zeroes or all
 //     holes. Segments describe what they read as a list of such runs.
-//   - The ring holds a group's recent records in memory, for members that lag.
-//   - The floor is a group's minimum read point. Segments may discard older versions of blocks.
-//   - An index leaf is the part of a segment's index that covers 512 adjacent blocks.
-//   - The origin is the restore point that a volume was created from. Filling copies its data.
-//   - Cipher metadata is the nonce and authentication tag of an encrypted block.
+//   - Filling copies the data of a volume's origin, the restore point that it was created from.
 //
 // The package knows nothing about NBD or log files, and stores nothing on disk.
 //

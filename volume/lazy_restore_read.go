@@ -290,7 +290,6 @@ func (o *origin) originExtents(ctx context.Context, off block.Offset, e Extent) 
 	return all, err
 }
 
-// maxPartsInFlight limits how many parts of an operation are in flight.
 const maxPartsInFlight = 16
 
 // multiPart runs an operation as a series of smaller requests, from a goroutine that may block. It

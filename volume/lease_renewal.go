@@ -230,7 +230,6 @@ func (w *leaseWaiters) fail(b *outbox, waited pg.Time, err error) {
 	}
 }
 
-// failTimedOut fails the operations that have waited for the I/O timeout.
 func (w *leaseWaiters) failTimedOut() {
 	var b outbox
 	w.fail(&b, w.ioTimeout(), block.Errorf(block.Unavailable,

@@ -56,7 +56,6 @@ func newMembership(p *Pool, of metadata.Quorum, before *quorum.Config, cfg metad
 // member returns the number of the member that uses link l, or -1.
 func (ms *membership) member(l *link) quorum.Member { return quorum.Member(slices.Index(ms.links, l)) }
 
-// quorumUp reports whether there are connections to a write quorum.
 func (ms *membership) quorumUp() bool {
 	var up quorum.Votes
 	for i, l := range ms.links {

@@ -70,7 +70,6 @@ func (o *groupOpener) opened(g *group) {
 	}
 }
 
-// count records that n more groups are open.
 func (o *groupOpener) count(n int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -80,7 +80,6 @@ func NewPool(cfg PoolConfig) *Pool {
 // are compared with message timestamps and leases come from this clock (R14).
 func (p *Pool) now() time.Duration { return p.cfg.Clock.Elapsed() - p.start }
 
-// link returns the link to a daemon, creating it if necessary.
 func (p *Pool) link(d Daemon) *link {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -204,7 +203,6 @@ type link struct {
 	}
 }
 
-// recordConn is the writing side of a record connection.
 type recordConn struct {
 	*batchwriter.Writer
 	deadline *deadline
@@ -249,7 +247,6 @@ func (l *link) detach(tag wire.Tag) {
 	l.mu.free = append(l.mu.free, tag+1<<32)
 }
 
-// route returns the route for a tag, or nil.
 func (l *link) route(tag wire.Tag) *route {
 	p := l.routes.Load()
 	if p == nil || uint64(uint32(tag)) >= uint64(len(*p)) {
@@ -292,7 +289,9 @@ func (l *link) flush() {
 	if w := l.out.Load(); w != nil {
 		w.Flush()
 	}
-	l.reads.flush()
+	if w := l.reads.out.Load(); w != nil {
+		w.Flush()
+	}
 }
 
 // run keeps the record connection up until the pool closes.
@@ -330,7 +329,6 @@ func (l *link) run() {
 	})
 }
 
-// used reports whether any group is attached to the link.
 func (l *link) used() bool {
 	for range l.allRoutes {
 		return true

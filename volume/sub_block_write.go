@@ -27,7 +27,6 @@ type edit struct {
 	committed block.LSN // the group's commit point when the edit arrived
 }
 
-// newEdit returns an edit of n bytes of block b, starting at byte at.
 func (g *group) newEdit(o *writeOp, b block.Index, at, n int, with []byte, buf *slab.Buffer) *edit {
 	e := &edit{g: g, op: o, at: at, data: with, n: n, buf: buf}
 	e.Item = rmw.Item{Block: b, Count: 1, Owner: e}
@@ -212,7 +211,6 @@ func (g *group) failTimedOutEditsLocked(b *outbox) {
 	}
 }
 
-// endWaiting fails the operation that owns i with err.
 func endWaiting(b *outbox, i *rmw.Item, err error) {
 	i.Owner.(interface{ end(b *outbox, err error) }).end(b, err)
 }
@@ -228,7 +226,6 @@ func (e *edit) release() {
 	e.image, e.buf = nil, nil
 }
 
-// releaseBuffer releases buf unless it is nil.
 func releaseBuffer(buf *slab.Buffer) {
 	if buf != nil {
 		buf.Release()

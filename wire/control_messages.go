@@ -53,8 +53,7 @@ type Join struct {
 
 // Append adds the message as a frame to b.
 func (m *Join) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeJoin, tag)
+	b, start := appendHeader(b, TypeJoin, tag)
 	b = m.Identity.append(b)
 	return finish(m.Progress.append(b), start, 0)
 }
@@ -79,8 +78,7 @@ type Ping struct {
 
 // Append adds the message as a frame to b.
 func (m *Ping) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypePing, tag)
+	b, start := appendHeader(b, TypePing, tag)
 	b = m.Identity.append(b)
 	return finish(m.Progress.append(b), start, 0)
 }
@@ -124,8 +122,7 @@ func flag(v bool) byte {
 
 // Append adds the message as a frame to b.
 func (m *Ack) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeAck, tag)
+	b, start := appendHeader(b, TypeAck, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.SCL))
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Floor))
@@ -170,8 +167,7 @@ type CatchUp struct {
 
 // Append adds the message as a frame to b.
 func (m *CatchUp) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeCatchUp, tag)
+	b, start := appendHeader(b, TypeCatchUp, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.UpTo))
 	b = append(b, m.DonorSegment[:]...)
@@ -206,8 +202,7 @@ type Fetch struct {
 
 // Append adds the message as a frame to b.
 func (m *Fetch) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeFetch, tag)
+	b, start := appendHeader(b, TypeFetch, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.After))
 	return finish(binary.LittleEndian.AppendUint64(b, uint64(m.UpTo)), start, 0)

@@ -123,14 +123,14 @@ type Header struct {
 	headSum    block.Sum // CRC of the first 28 bytes, to be extended by the meta
 }
 
-// appendHeader reserves a header at the end of b. finish fills it in.
-func appendHeader(b []byte, t Type, tag Tag) []byte {
+// appendHeader starts a frame at the end of b, and returns its offset for finish.
+func appendHeader(b []byte, t Type, tag Tag) (_ []byte, start int) {
 	var h [HeaderSize]byte
 	copy(h[0:4], frameMagic[:])
 	h[4] = Version
 	h[5] = byte(t)
 	binary.LittleEndian.PutUint64(h[16:], uint64(tag))
-	return append(b, h[:]...)
+	return append(b, h[:]...), len(b)
 }
 
 // finish writes the lengths and the checksum into the frame that starts at b[start:]. The frame's

@@ -73,8 +73,7 @@ func (m *Hello) IsFor(cluster block.ClusterID, disk block.DiskID, node block.Nod
 
 // Append adds the message as a frame to b.
 func (m *Hello) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeHello, tag)
+	b, start := appendHeader(b, TypeHello, tag)
 	b = append(b, m.Cluster[:]...)
 	b = append(b, m.Disk[:]...)
 	b = append(b, byte(m.Purpose))
@@ -113,8 +112,7 @@ type Welcome struct {
 
 // Append adds the message as a frame to b.
 func (m *Welcome) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeWelcome, tag)
+	b, start := appendHeader(b, TypeWelcome, tag)
 	b = append(b, m.Cluster[:]...)
 	b = append(b, m.Disk[:]...)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Boot))
@@ -148,8 +146,7 @@ type Refuse struct {
 
 // Append adds the message as a frame to b.
 func (m *Refuse) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeRefuse, tag)
+	b, start := appendHeader(b, TypeRefuse, tag)
 	b = append(b, byte(m.Kind), 0, 0, 0)
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Epoch))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Member))

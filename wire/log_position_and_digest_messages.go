@@ -29,8 +29,7 @@ const placeSize = 36
 
 // Append adds the message as a frame to b.
 func (m *Standing) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeStanding, tag)
+	b, start := appendHeader(b, TypeStanding, tag)
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(m.Places)))
 	for i := range m.Places {
 		p := &m.Places[i]
@@ -95,8 +94,7 @@ type Standings struct {
 
 // Append adds the message as a frame to b.
 func (m *Standings) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeStandings, tag)
+	b, start := appendHeader(b, TypeStandings, tag)
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(m.Stands)))
 	for i := range m.Stands {
 		s := &m.Stands[i]
@@ -160,8 +158,7 @@ type Digest struct {
 
 // Append adds the message as a frame to b.
 func (m *Digest) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeDigest, tag)
+	b, start := appendHeader(b, TypeDigest, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.At))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
@@ -202,8 +199,7 @@ type Digests struct {
 
 // Append adds the message as a frame to b.
 func (m *Digests) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeDigests, tag)
+	b, start := appendHeader(b, TypeDigests, tag)
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(m.Digests)))
 	for _, x := range m.Digests {
 		b = binary.LittleEndian.AppendUint64(b, uint64(x))

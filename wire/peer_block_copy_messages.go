@@ -33,8 +33,7 @@ type Leaves struct {
 
 // Append adds the message as a frame to b.
 func (m *Leaves) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeLeaves, tag)
+	b, start := appendHeader(b, TypeLeaves, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.After))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
@@ -81,8 +80,7 @@ type Marks struct {
 
 // Append adds the message as a frame to b.
 func (m *Marks) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeMarks, tag)
+	b, start := appendHeader(b, TypeMarks, tag)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Cut))
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(m.Marks)))
 	for _, k := range m.Marks {
@@ -128,8 +126,7 @@ type Take struct {
 
 // Append adds the message as a frame to b.
 func (m *Take) Append(b []byte, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, TypeTake, tag)
+	b, start := appendHeader(b, TypeTake, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
 	return finish(binary.LittleEndian.AppendUint32(b, uint32(m.Count)), start, 0)
@@ -160,11 +157,11 @@ type Leaf struct {
 // Append adds the frame's header and meta part to b. The caller must send one payload block per
 // checksum right after it.
 func (m *Leaf) Append(b []byte, tag Tag) []byte {
-	start, typ := len(b), TypeLeaf
+	typ := TypeLeaf
 	if len(m.Seals) > 0 {
 		typ = TypeSealedLeaf
 	}
-	b = appendHeader(b, typ, tag)
+	b, start := appendHeader(b, typ, tag)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Cut))
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.MaxLSN))
 	return finish(m.Data.append(b), start, len(m.Sums)*block.Size)

@@ -59,8 +59,7 @@ const (
 
 // Append adds the message as a frame to b. typ is TypeRead or TypeMap.
 func (m *Read) Append(b []byte, typ Type, tag Tag) []byte {
-	start := len(b)
-	b = appendHeader(b, typ, tag)
+	b, start := appendHeader(b, typ, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.At))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
@@ -133,7 +132,7 @@ type Data struct {
 // Append adds the frame's header and meta part to b. The caller must send one payload block per
 // checksum right after it. typ is TypeData or TypeRuns.
 func (m *Data) Append(b []byte, typ Type, tag Tag) []byte {
-	start, payload := len(b), len(m.Sums)*block.Size
+	payload := len(m.Sums) * block.Size
 	switch {
 	case len(m.Seals) == 0:
 	case typ == TypeRuns:
@@ -141,7 +140,8 @@ func (m *Data) Append(b []byte, typ Type, tag Tag) []byte {
 	default:
 		typ = TypeSealedData
 	}
-	return finish(m.append(appendHeader(b, typ, tag)), start, payload)
+	b, start := appendHeader(b, typ, tag)
+	return finish(m.append(b), start, payload)
 }
 
 func (m *Data) append(b []byte) []byte {

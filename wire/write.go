@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
 )
@@ -143,7 +144,6 @@ func appendSums(b []byte, sums []block.Sum) []byte {
 	return b
 }
 
-// sums reads n checksums and appends them to dst.
 func (d *decoder) sums(dst []block.Sum, n int) []block.Sum {
 	p := d.take(4 * n)
 	for ; len(p) >= 4; p = p[4:] {
@@ -159,7 +159,6 @@ func appendSeals(b []byte, seals []block.CipherMeta) []byte {
 	return b
 }
 
-// seals reads the cipher metadata of n blocks and appends it to dst.
 func (d *decoder) seals(dst []block.CipherMeta, n int) []block.CipherMeta {
 	p := d.take(block.CipherMetaSize * n)
 	for ; len(p) >= block.CipherMetaSize; p = p[block.CipherMetaSize:] {
@@ -212,8 +211,7 @@ func (t *Batch) Add(r *Record) {
 // Append adds the header and meta part of a frame with the batch's records to b. The caller must
 // send their payloads right after it, in order.
 func (t *Batch) Append(b []byte, typ Type, tag Tag, id *Identity, p *Progress) []byte {
-	start := len(b)
-	b = appendHeader(b, typ, tag)
+	b, start := appendHeader(b, typ, tag)
 	b = id.append(b)
 	b = p.append(b)
 	b = binary.LittleEndian.AppendUint16(b, uint16(t.records))
@@ -237,10 +235,7 @@ func (m *Write) Decode(meta, payload []byte) error {
 	if d.err != nil {
 		return d.err
 	}
-	if cap(m.Records) < n {
-		m.Records = append(m.Records[:cap(m.Records)], make([]Record, n-cap(m.Records))...)
-	}
-	m.Records = m.Records[:n]
+	m.Records = slices.Grow(m.Records[:0], n)[:n]
 	for i := range m.Records {
 		r := &m.Records[i]
 		r.Payload, r.Sums, r.Seals = nil, r.Sums[:0], r.Seals[:0]
@@ -287,11 +282,11 @@ type Mend struct {
 // Append adds the frame's header and meta part to b. The caller must send Count payload blocks
 // right after it.
 func (m *Mend) Append(b []byte, tag Tag) []byte {
-	start, typ := len(b), TypeMend
+	typ := TypeMend
 	if len(m.Seals) > 0 {
 		typ = TypeSealedMend
 	}
-	b = appendHeader(b, typ, tag)
+	b, start := appendHeader(b, typ, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Count))

@@ -190,7 +190,6 @@ func (g *limitedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// slotsPerCPU is the number of handshake slots per CPU.
 const slotsPerCPU = 2
 
 // HandshakeSlots is a semaphore that limits how many handshakes are computed at once, so that

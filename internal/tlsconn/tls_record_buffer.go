@@ -102,7 +102,6 @@ func (i *recordBuffer) hasFullRecord() bool {
 
 func (i *recordBuffer) midRecord() bool { return i.left > 0 || i.to > i.from }
 
-// fill reads once from the socket.
 func (i *recordBuffer) fill() error {
 	if i.bufferedOnly {
 		return pollset.ErrEmpty

@@ -205,7 +205,6 @@ func (c *Copy) queryPosition(l *Conn) error {
 // arrive well before the timeout.
 const digestsPerRequest = 512
 
-// digests sends m for the remote segment, and returns the reply.
 func (p *Conn) digests(m wire.Digest) ([]wire.LeafDigest, error) {
 	if m.Deep && p.level < wire.VersionsLevel {
 		return nil, block.Errorf(block.Version, "the daemon runs an older release, which cannot hash its data: upgrade it")

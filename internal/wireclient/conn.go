@@ -278,7 +278,6 @@ func (p *Conn) Block(at block.LSN, b block.Index) (payload []byte, seal block.Ci
 	return p.read(wire.Read{Identity: p.Ident, At: at, Block: b, Count: 1, Mending: true})
 }
 
-// read sends a READ of one block and returns the answer.
 func (p *Conn) read(m wire.Read) (payload []byte, seal block.CipherMeta, err error) {
 	if err := p.Send(m.Append(nil, wire.TypeRead, 1)); err != nil {
 		return nil, seal, err

@@ -57,7 +57,6 @@ func (i identities) Unwrap(_ context.Context, wrapped []byte) ([]byte, error) {
 	return decrypt(wrapped, i.keys()...)
 }
 
-// minPassphraseLength is the minimum length of a passphrase, in characters.
 const minPassphraseLength = 16
 
 // workFactor is the scrypt cost, 2^18. Each passphrase attempt takes about a second and 256 MiB of

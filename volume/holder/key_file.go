@@ -152,7 +152,6 @@ func normalizePassphrase(from, text string) (string, error) {
 	return norm.NFC.String(text), nil
 }
 
-// maxNameBytes is the maximum length of one path component.
 const maxNameBytes = 255
 
 // CheckNotPrivateKey returns an error if word contains a private key, either an age key or a certificate's key.

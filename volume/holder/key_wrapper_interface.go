@@ -29,7 +29,6 @@ const (
 	commandPrefix  = "command:"
 )
 
-// agePrivate is the prefix of an age private key.
 const agePrivate = "AGE-SECRET-KEY-"
 
 // For returns the holder to wrap keys for. name is age1…, passphrase, vault:MOUNT/KEY or

@@ -17,8 +17,7 @@ import (
 const (
 	commandTimeout = 30 * time.Second
 	// pipeTimeout is how long other processes may keep the program's output open after it exits.
-	pipeTimeout = time.Second
-	// maxStderrBytes is how many bytes of a failed program's stderr are shown.
+	pipeTimeout    = time.Second
 	maxStderrBytes = 300
 )
 

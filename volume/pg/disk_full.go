@@ -15,7 +15,6 @@ import (
 // NoSpaceTimeout that no write quorum is left, writes fail after that time instead of the full I/O
 // timeout. Normal operation resumes with the first replies that report room.
 
-// votes returns the members for which pass is true.
 func (m *Machine) votes(pass func(*member) bool) quorum.Votes {
 	var v quorum.Votes
 	for i := range m.members {
@@ -59,7 +58,6 @@ func (m *Machine) starved() bool {
 	return refuse != 0 && !m.cfg.Quorum.Writes(m.votes(func(mb *member) bool { return mb.noSpaceSince == 0 || m.now-mb.noSpaceSince < NoSpaceTimeout }))
 }
 
-// writeTimeout returns how long a write may wait before it fails.
 func (m *Machine) writeTimeout() Time {
 	if m.starved() {
 		return min(m.cfg.Hold, NoSpaceTimeout)
@@ -67,12 +65,10 @@ func (m *Machine) writeTimeout() Time {
 	return m.cfg.Hold
 }
 
-// acceptsData reports whether mb may be sent data now.
 func (m *Machine) acceptsData(now Time, mb *member) bool {
 	return now >= mb.noDataUntil && (!mb.full || !m.HasRoom())
 }
 
-// lacksSpaceFor reports whether r must be rejected for lack of space.
 func (m *Machine) lacksSpaceFor(r *Record) bool {
 	return len(r.Payload) > 0 && (!r.Over && !m.HasRoom() || m.starved())
 }

@@ -7,16 +7,10 @@
 // records whose memory can be freed. The caller, called the shell, carries them out. In production
 // the shell is package volume. The simulator has its own shell and runs the same machine.
 //
-// Terms (see also docs/concepts/glossary.md):
+// Terms (docs/concepts/glossary.md defines chain, floor, ring, fence and donor):
 //   - A member is one of the group's segments. Its SCL is the highest LSN up to which it has every
 //     record on disk.
-//   - The chain is the group's records, each of which names its predecessor.
 //   - The commit point (PGCL) is the highest LSN that is complete on a write quorum.
-//   - The floor (PGMRPL) is the minimum read point. Members may discard older versions of blocks.
-//   - The ring holds the recent records in memory, until all members have them.
-//   - To fence a member is to make it promise this writer's epoch, so that it refuses earlier
-//     writers.
-//   - A donor is a member from which a lagging member fetches records.
 //   - A turn is a member's chance to send on a connection that many groups share.
 //   - A stamp is the send time of a message, which the reply echoes.
 //

@@ -120,7 +120,6 @@ func (m *Machine) catchUp(now Time, i quorum.Member) {
 	m.send(now, Send{Kind: SendCatchUp, Member: i, Donor: best, UpTo: upTo})
 }
 
-// collect sends the newly issued records to every streaming member.
 func (m *Machine) collect(now Time) {
 	if m.phase != Open && m.phase != Opening {
 		return
@@ -261,7 +260,6 @@ func (m *Machine) ping(now Time, i quorum.Member) {
 	}
 }
 
-// stalled reports whether member i is connected and its link is stalled.
 func (m *Machine) stalled(i quorum.Member) bool {
 	return m.cfg.Links != nil && m.members[i].state != Unreachable && m.cfg.Links.Stalled(i)
 }

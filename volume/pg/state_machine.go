@@ -186,8 +186,7 @@ func newMember() member {
 const (
 	never       = Time(1<<63 - 1)
 	distantPast = -Time(1 << 62)
-	// noBackup is the backup position when there is no backup.
-	noBackup = block.LSN(1<<64 - 1)
+	noBackup    = block.LSN(1<<64 - 1)
 )
 
 // Pending returns the number and total size of the records that are issued or waiting, and not yet
