@@ -3,6 +3,8 @@ package netns
 import (
 	"container/heap"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // delayedPacket is a queued packet.
@@ -83,6 +85,11 @@ func (n *Network) deliver() {
 		wait := time.Hour
 		if !next.IsZero() {
 			wait = time.Until(next)
+		}
+		if wait < time.Millisecond {
+			// In an idle process, Go's timers would round this up to a millisecond.
+			_ = unix.Nanosleep(new(unix.NsecToTimespec(max(0, wait.Nanoseconds()))), nil) // if it is interrupted, the loop waits again
+			continue
 		}
 		timer.Reset(wait)
 		select {
