@@ -96,9 +96,10 @@ mutants: ## enable each deliberate bug, and require a test to fail; BY=daemons o
 fuzz: ## run each fuzz target for FUZZTIME (30s)
 	@scripts/fuzz
 
-BENCH = $(if $(QUICK),--quick) $(if $(PEER),--$(PEER)) $(if $(BEFORE),--before $(BEFORE)) $(if $(BACKUP),--backup) $(if $(TLS),--tls) $(if $(ENCRYPT),--encrypt)
-bench: deps build ## compare with nbdkit, PEER=ceph or BEFORE=binary; QUICK=1 takes 90 s; BACKUP=1, TLS=1 or ENCRYPT=1 measures that feature's cost
-	$(if $(PEER),@scripts/deps $(PEER))
+BENCH  = $(if $(QUICK),--quick) $(if $(ONLY),--only $(ONLY)) $(if $(PEER),--$(PEER)) $(if $(BEFORE),--before $(BEFORE))
+BENCH += $(if $(BACKUP),--backup) $(if $(TLS),--tls) $(if $(ENCRYPT),--encrypt)
+bench: deps build ## compare with bare loops, nbdkit, PEER=ceph or BEFORE=binary; ONLY=scenarios; QUICK=1; BACKUP=1, TLS=1 or ENCRYPT=1 measures its cost
+	@for group in bench $(PEER); do scripts/deps $$group; done
 	$(GO) run ./integration/bench/cmd --sextant bin/sextant --out bench/results $(BENCH)
 
 deps: ## install the Debian packages that the tests need, or list the missing ones

@@ -3,11 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
-	"io"
-	"net/http"
 	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -21,8 +17,9 @@ func CompareBackup(ctx context.Context, c Config) (all []Cost, err error) {
 		return nil, block.Wrap(block.Unavailable, err, "making the store")
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(store)) }()
-	return compareCost(ctx, c, c.costScale(), feature{name: "a backup", jobs: []Job{eight[0], eight[2], eight[5], eight[7]}, lag: backupLag, begin: func(ctx context.Context, s *costRun) error {
-		_, err := s.c.Sextant(ctx, "cluster", "set", "backup="+store, "keep-seconds=1h")
+	jobs := jobsNamed("randwrite-qd1", "randwrite-qd32", "write-1m-qd8", "randrw-qd16")
+	return compareCost(ctx, c, c.adjust(costScale), feature{name: "a backup", jobs: jobs, lag: backupLag, begin: func(ctx context.Context, s server) error {
+		_, err := s.cluster.Sextant(ctx, "cluster", "set", "backup="+store, "keep-seconds=1h")
 		if err != nil {
 			return err
 		}
@@ -39,28 +36,10 @@ func CompareBackup(ctx context.Context, c Config) (all []Cost, err error) {
 }
 
 // backupLag returns how long data has been waiting for upload.
-func backupLag(ctx context.Context, s *costRun) (time.Duration, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.c.Gateways[0].Addr("http")+"/metrics", http.NoBody)
+func backupLag(ctx context.Context, s server) (time.Duration, error) {
+	v, err := readMetrics(ctx, s.cluster.Gateways[0], `sextant_backup_lag_seconds{volume="`+volumeName+`"}`)
 	if err != nil {
-		return 0, block.Wrap(block.Invalid, err, "the gateway's metrics")
+		return 0, err
 	}
-	r, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, block.Wrap(block.Unavailable, err, "the gateway's metrics")
-	}
-	defer r.Body.Close()
-	text, err := io.ReadAll(r.Body)
-	if err != nil {
-		return 0, block.Wrap(block.Unavailable, err, "the gateway's metrics")
-	}
-	for line := range strings.Lines(string(text)) {
-		if value, ok := strings.CutPrefix(line, `sextant_backup_lag_seconds{volume="`+volumeName+`"} `); ok {
-			seconds, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
-			if err != nil {
-				return 0, block.Wrap(block.Corrupt, err, "the gateway's metrics")
-			}
-			return time.Duration(seconds * float64(time.Second)), nil
-		}
-	}
-	return 0, block.Errorf(block.NotFound, "the gateway reports no backup")
+	return time.Duration(v[0] * float64(time.Second)), nil
 }

@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
-	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
@@ -20,17 +18,24 @@ type Config struct {
 	// whose data may be overwritten. If neither is set, nbdkit is compared with itself, which shows
 	// the noise between identical servers.
 	Sextant, URI string
-	// PeerURI names a running server to use as the peer. By default nbdkit is started.
+	// PeerURI names a running server to compare with. nbdkit is always a peer too.
 	PeerURI string
-	// Before is another build of Sextant to use as the peer.
+	// Before is another build of Sextant to compare with.
 	Before string
-	// Ceph selects Ceph RBD, also with six copies, as the peer.
+	// Ceph adds Ceph RBD, also with six copies, to the peers.
 	Ceph bool
-	// Dir holds the data of both servers, in a subdirectory that is removed after the run. It should
-	// be on a disk, not in memory.
+	// Scenarios lists some of ScenarioNames, separated by commas. By default, all run that can.
+	Scenarios string
+	// Dir holds the data of all servers, in a subdirectory that is removed after each scenario. It
+	// should be on a disk, not in memory.
 	Dir string
+	// Profiles, if set, is the directory in which the daemons' CPU profiles are saved.
+	Profiles string
 	// Quick selects a quarter of the volume size and shorter jobs.
 	Quick bool
+	// Size and Runtime, if set, override the size of the volume and the length of one round of a job.
+	Size    block.ByteCount
+	Runtime time.Duration
 	// Progress receives progress messages.
 	Progress io.Writer
 }
@@ -40,51 +45,42 @@ type scale struct {
 	size    block.ByteCount
 	runtime time.Duration // of one round of a job
 	rounds  int           // runs of each job on each side
-	jobs    []Job
 }
 
 var (
-	fullScale  = scale{4 * block.GiB, 5 * time.Second, 3, Jobs}
-	quickScale = scale{1 * block.GiB, 2 * time.Second, 1, Jobs}
-	cephScale  = scale{2 * block.GiB, 5 * time.Second, 3, durable(eight)}
+	fullScale  = scale{4 * block.GiB, 5 * time.Second, 3}
+	quickScale = scale{1 * block.GiB, 2 * time.Second, 1}
+	cephScale  = scale{2 * block.GiB, 5 * time.Second, 3}
 	// Two builds differ little, so they need more rounds. Their twelve copies share one disk.
-	beforeScale = scale{1 * block.GiB, 3 * time.Second, 5, durable(eight)}
+	beforeScale = scale{1 * block.GiB, 3 * time.Second, 5}
 )
 
-// Result is one line of the comparison.
-type Result struct {
-	Job   string `json:"job"`
-	Title string `json:"title"`
-	// Ours and Peers are each server's median round.
-	Ours  Measure `json:"ours"`
-	Peers Measure `json:"peers"`
-	// Rounds holds the IOPS of every round, in order.
-	Rounds struct {
-		Ours  []float64 `json:"ours"`
-		Peers []float64 `json:"peers"`
-	} `json:"rounds_iops"`
-	// Against names the peer's job that Ratio is relative to.
-	Against string  `json:"against"`
-	Ratio   float64 `json:"ratio"`
-	Floor   float64 `json:"floor,omitempty"`
+// minSize is the smallest volume that has room for PostgreSQL.
+const minSize = 256 * block.MiB
+
+// adjust applies Quick, Size and Runtime to a scale.
+func (c Config) adjust(sc scale) scale {
+	if c.Quick {
+		sc = quickScale
+	}
+	return scale{cmp.Or(c.Size, sc.size), cmp.Or(c.Runtime, sc.runtime), sc.rounds}
 }
 
-// Run is the result of a complete comparison.
-type Run struct {
-	Time    time.Time       `json:"time"`
-	Machine Machine         `json:"machine"`
-	Ours    string          `json:"ours"`
-	Peer    string          `json:"peer"`
-	Quick   bool            `json:"quick"`
-	Size    block.ByteCount `json:"volume_bytes"`
-	Seconds float64         `json:"seconds_per_round"`
-	Rounds  int             `json:"rounds"`
-	Results []Result        `json:"results"`
-}
-
-// Compare runs all jobs on both servers. It passes on errors from starting the servers, and returns
-// Unavailable if an I/O operation failed.
+// Compare runs the scenarios one after another. If one fails, the Run holds those before it. Compare
+// passes on errors from starting the servers, and returns Unavailable if an I/O operation failed.
 func Compare(ctx context.Context, c Config) (Run, error) {
+	switch {
+	case c.Sextant != "" && c.URI != "":
+		return Run{}, block.Errorf(block.Invalid, "set either a binary to start or a server's URI, not both")
+	case c.Size != 0 && (c.Size < minSize || c.Size%block.MiB != 0):
+		return Run{}, block.Errorf(block.Invalid, "a volume of %v is not possible: choose whole MiB, and at least %v", c.Size, minSize)
+	case c.Runtime != 0 && c.Runtime < time.Millisecond:
+		return Run{}, block.Errorf(block.Invalid, "a round of %v is too short: choose at least 1ms", c.Runtime)
+	}
+	selected, err := selectScenarios(c)
+	if err != nil {
+		return Run{}, err
+	}
 	sc := fullScale
 	if c.Ceph {
 		sc = cephScale
@@ -92,136 +88,178 @@ func Compare(ctx context.Context, c Config) (Run, error) {
 	if c.Before != "" {
 		sc = beforeScale
 	}
-	if c.Quick {
-		sc.size, sc.runtime, sc.rounds = quickScale.size, quickScale.runtime, quickScale.rounds
-	}
-	return compareAt(ctx, c, sc)
+	return compareAt(ctx, c, c.adjust(sc), selected)
 }
 
-func compareAt(ctx context.Context, c Config, sc scale) (run Run, err error) {
-	if c.Sextant != "" && c.URI != "" {
-		return Run{}, block.Errorf(block.Invalid, "set either a binary to start or a server's URI, not both")
-	}
-	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
-		return Run{}, block.Wrap(block.Unavailable, err, "creating the data directory")
-	}
-	dir, err := os.MkdirTemp(c.Dir, "bench-")
-	if err != nil {
-		return Run{}, block.Wrap(block.Unavailable, err, "creating the data directory")
-	}
-	if dir, err = filepath.Abs(dir); err != nil {
-		return Run{}, block.Wrap(block.Unavailable, err, "the data directory")
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-
-	sides, err := startServers(ctx, c, dir, sc.size)
-	defer func() {
-		for _, s := range sides {
-			err = errors.Join(err, s.stop())
+func compareAt(ctx context.Context, c Config, sc scale, selected []scenario) (Run, error) {
+	run := Run{Time: time.Now().UTC(), Machine: describeMachine(), Quick: c.Quick, Size: sc.size, Seconds: sc.runtime.Seconds(), Rounds: sc.rounds}
+	for _, s := range selected {
+		t := trial{config: c, scenario: s, scale: sc}
+		t.size = min(sc.size, cmp.Or(s.maxSize, sc.size))
+		next := run
+		if err := errors.Join(t.run(ctx, &next), t.undo.run()); err != nil {
+			return run, fmt.Errorf("scenario %s: %w", s.name, err)
 		}
-	}()
-	if err != nil {
-		return Run{}, err
+		run = next
 	}
-	run = Run{Time: time.Now().UTC(), Machine: describeMachine(), Ours: sides[0].name, Peer: sides[1].name,
-		Quick: c.Quick, Size: sc.size, Seconds: sc.runtime.Seconds(), Rounds: sc.rounds}
-	run.Results, err = measureAll(ctx, c, sides, sc)
-	return run, err
+	return run, nil
 }
 
-// startServers starts our server and then the peer, and returns them in that order. On error it returns
-// the servers started so far.
-func startServers(ctx context.Context, c Config, dir string, size block.ByteCount) ([]server, error) {
-	var sides []server
-	add := func(s server, err error) error {
-		if err == nil {
-			sides = append(sides, s)
-		}
+// trial is one scenario while it runs.
+type trial struct {
+	config Config
+	scenario
+	scale
+	dir string
+	net topology
+	// servers holds our server, and then its peers.
+	servers []server
+	undo    cleanups
+}
+
+// run sets the scenario up, runs its jobs, and adds their results to out. The caller runs t.undo.
+func (t *trial) run(ctx context.Context, out *Run) (err error) {
+	if err := t.setUp(ctx); err != nil {
 		return err
 	}
-	var err error
-	switch {
-	case c.URI != "":
-		err = add(givenServer(c.URI, c.URI), nil)
-	case c.Sextant != "":
-		err = add(sextantServer(ctx, "sextant", c.Sextant, dir, size))
-	default:
-		err = add(nbdkitServer(ctx, "nbdkit-too", dir, size))
+	out.Ours = t.servers[0].name
+	section := Section{Scenario: t.name, Title: t.title, Size: t.size}
+	if t.serial {
+		serial, err := t.profileJobs(ctx)
+		out.Sections, out.Serial = append(out.Sections, section), append(out.Serial, serial...)
+		return err
 	}
-	switch {
-	case err != nil:
-	case c.Ceph:
-		err = add(cephServer(ctx, dir, size))
-	case c.Before != "":
-		err = add(sextantServer(ctx, "before", c.Before, dir, size))
-	case c.PeerURI != "":
-		err = add(givenServer(c.PeerURI, c.PeerURI), nil)
-	default:
-		err = add(nbdkitServer(ctx, "nbdkit", dir, size))
-	}
-	return sides, err
-}
-
-// rounds holds one server's measurements for each round, by job name.
-type rounds map[string][]Measure
-
-// median returns the round with the median IOPS. With an even number of rounds it picks the lower
-// one.
-func (r rounds) median(job string) Measure {
-	all := slices.SortedFunc(slices.Values(r[job]), func(a, b Measure) int { return cmp.Compare(a.ops(), b.ops()) })
-	if len(all) == 0 {
-		return Measure{}
-	}
-	return all[(len(all)-1)/2]
-}
-
-func (r rounds) ops(job string) (ops []float64) {
-	for _, m := range r[job] {
-		ops = append(ops, m.ops())
-	}
-	return ops
-}
-
-// measureAll runs each job for several rounds, alternating between the servers.
-func measureAll(ctx context.Context, c Config, sides []server, sc scale) ([]Result, error) {
-	for _, s := range sides {
-		fmt.Fprintf(c.Progress, "prefill of %v: %s\n", sc.size, s.name)
-		if _, err := runFio(ctx, prefill, s.disk, sc.size, 0); err != nil {
-			return nil, err
+	out.Peer = t.servers[1].name
+	describe := func() (string, error) { return "", nil }
+	if t.full {
+		if describe, err = age(ctx, t.servers, t.size); err != nil {
+			return err
 		}
 	}
-	got := make([]rounds, len(sides))
+	results, err := t.measureJobs(ctx)
+	if err != nil {
+		return err
+	}
+	section.Note, err = describe()
+	out.Sections, out.Results = append(out.Sections, section), append(out.Results, results...)
+	return err
+}
+
+// setUp starts the servers, and writes their volumes once.
+func (t *trial) setUp(ctx context.Context) (err error) {
+	if t.dir, err = tempDir(t.config.Dir, &t.undo); err != nil {
+		return err
+	}
+	if t.net, err = t.buildTopology(&t.undo); err != nil {
+		return err
+	}
+	for _, start := range t.starters(ctx) {
+		s, err := start()
+		if err != nil {
+			return err
+		}
+		t.undo.add(s.stop)
+		fmt.Fprintf(t.config.Progress, "%s: prefill of %v: %s\n", t.name, t.size, s.name)
+		if _, err := runFio(ctx, prefill, s.disk, t.size, 0); err != nil {
+			return err
+		}
+		if t.mounted {
+			if s.fs, err = mountFileSystem(ctx, s.disk, t.size, &t.undo); err != nil {
+				return err
+			}
+		}
+		t.servers = append(t.servers, s)
+	}
+	return nil
+}
+
+// starters returns the functions that start our server and then its peers, nbdkit last.
+func (t *trial) starters(ctx context.Context) (all []func() (server, error)) {
+	sextant := func(name, binary string) {
+		o := cluster.Options{Binary: binary, Certs: t.tls}
+		switch {
+		case t.full:
+			o.Extra = map[string][]string{"segment": fullFlags(t.size)}
+		case t.serial:
+			o.Extra = map[string][]string{"segment": {"--pprof"}, "nbd": {"--pprof"}}
+		}
+		all = append(all, func() (server, error) { return sextantServer(ctx, name, o, t.dir, t.net, t.size) })
+	}
+	nbdkit := func(name string) {
+		all = append(all, func() (server, error) { return nbdkitServer(ctx, name, t.dir, t.net, t.size) })
+	}
+	given := func(uri string) { all = append(all, func() (server, error) { return givenServer(uri), nil }) }
+
+	c := t.config
+	switch {
+	case c.URI != "":
+		given(c.URI)
+	case c.Sextant != "":
+		sextant("sextant", c.Sextant)
+	default:
+		nbdkit("nbdkit-too")
+	}
+	if t.serial {
+		return all
+	}
+	if c.Ceph {
+		all = append(all, func() (server, error) { return cephServer(ctx, t.dir, t.net, t.size) })
+	}
+	if c.Before != "" {
+		sextant("before", c.Before)
+	}
+	if c.PeerURI != "" {
+		given(c.PeerURI)
+	}
+	nbdkit("nbdkit")
+	return all
+}
+
+// measureJobs runs each job for several rounds. In a round, each server has a turn, and then the bare
+// loops run. The server that goes first rotates.
+func (t *trial) measureJobs(ctx context.Context) ([]Result, error) {
+	loops, err := newBareLoops(t.dir, t.net, t.size, &t.undo)
+	if err != nil {
+		return nil, err
+	}
+	got := make([]rounds, len(t.servers))
 	for i := range got {
 		got[i] = rounds{}
 	}
-	for n, j := range sc.jobs {
-		for k := range sc.rounds * len(sides) {
-			i := (n + k/len(sides) + k) % len(sides) // alternate which side goes first
-			size, err := prepare(ctx, j, sides[i], sc.size)
+	bounds := map[string][]Bound{}
+	for n, j := range t.jobs {
+		for round := range t.rounds {
+			for turn := range t.servers {
+				i := (n + round + turn) % len(t.servers)
+				m, err := t.measure(ctx, j, t.servers[i])
+				if err != nil {
+					return nil, err
+				}
+				got[i][j.Name] = append(got[i][j.Name], m)
+				fmt.Fprintf(t.config.Progress, "%s: %s: %s: %.0f a second\n", t.name, j.Title, t.servers[i].name, m.ops())
+			}
+			b, err := loops.measure(ctx, j, t.runtime/4)
 			if err != nil {
 				return nil, err
 			}
-			m, err := runFio(ctx, j, sides[i].disk, size, sc.runtime)
-			if err != nil {
-				return nil, err
-			}
-			got[i][j.Name] = append(got[i][j.Name], m)
-			fmt.Fprintf(c.Progress, "%s: %s: %.0f a second\n", j.Title, sides[i].name, m.ops())
+			bounds[j.Name] = append(bounds[j.Name], b)
+			fmt.Fprintf(t.config.Progress, "%s: %s: bound: %.0f a second\n", t.name, j.Title, b.ops())
 		}
 	}
-	return compare(sc.jobs, got[0], got[1]), nil
+	return compare(t.scenario, t.servers, got, bounds), nil
 }
 
-// compare builds one Result per job from the measurements.
-func compare(jobs []Job, ours, peers rounds) []Result {
-	var results []Result
-	for _, j := range jobs {
-		r := Result{Job: j.Name, Title: j.Title, Ours: ours.median(j.Name), Peers: peers.median(j.Name), Against: j.Against, Floor: j.Floor}
-		r.Rounds.Ours, r.Rounds.Peers = ours.ops(j.Name), peers.ops(j.Name)
-		if against := peers.median(j.Against).ops(); against > 0 {
-			r.Ratio = r.Ours.ops() / against
-		}
-		results = append(results, r)
+// measure runs one round of a job on one server.
+func (t *trial) measure(ctx context.Context, j Job, s server) (Measure, error) {
+	if err := t.net.settle(ctx); err != nil {
+		return Measure{}, err
 	}
-	return results
+	size, err := prepare(ctx, j, s, t.size)
+	if err != nil {
+		return Measure{}, err
+	}
+	if j.program != programFio {
+		return s.fs.run(ctx, j, t.runtime)
+	}
+	return runFio(ctx, j, s.disk, size, t.runtime)
 }

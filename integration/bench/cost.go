@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -26,24 +25,13 @@ type feature struct {
 	encrypted bool
 	// begin enables the feature once the volume has been prefilled. It is nil if the feature is on
 	// from the start.
-	begin func(context.Context, *costRun) error
+	begin func(context.Context, server) error
 	// lag, if not nil, is sampled after each round with the feature.
-	lag func(context.Context, *costRun) (time.Duration, error)
+	lag func(context.Context, server) (time.Duration, error)
 }
 
-// costRun is one of the two clusters.
-type costRun struct {
-	server
-	c *cluster.Cluster
-}
-
-// costScale returns the scale for overhead measurements.
-func (c Config) costScale() scale {
-	if c.Quick {
-		return quickScale
-	}
-	return scale{size: 1 * block.GiB, runtime: 5 * time.Second, rounds: 3}
-}
+// costScale is the scale of overhead measurements.
+var costScale = scale{size: 1 * block.GiB, runtime: 5 * time.Second, rounds: 3}
 
 // Cost is the overhead of a feature in one job.
 type Cost struct {
@@ -63,47 +51,30 @@ func CompareSecrets(ctx context.Context, c Config, tls, encrypted bool) ([]Cost,
 	if encrypted {
 		names = append(names, "encryption")
 	}
-	return compareCost(ctx, c, c.costScale(), feature{name: strings.Join(names, " and "), jobs: eight, tls: tls, encrypted: encrypted})
+	return compareCost(ctx, c, c.adjust(costScale), feature{name: strings.Join(names, " and "), jobs: eight, tls: tls, encrypted: encrypted})
 }
 
 // compareCost runs the jobs alternately with and without the feature.
 func compareCost(ctx context.Context, c Config, sc scale, x feature) (all []Cost, err error) {
-	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
-		return nil, block.Wrap(block.Unavailable, err, "creating the data directory")
-	}
-	dir, err := os.MkdirTemp(c.Dir, "bench-")
-	if err == nil {
-		dir, err = filepath.Abs(dir)
-	}
+	var undo cleanups
+	defer func() { err = errors.Join(err, undo.run()) }()
+	dir, err := tempDir(c.Dir, &undo)
 	if err != nil {
-		return nil, block.Wrap(block.Unavailable, err, "creating the data directory")
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	sides := make([]costRun, 2)
-	defer func() {
-		for _, s := range sides {
-			if s.c != nil {
-				err = errors.Join(append(s.c.Close(), err)...)
-			}
-		}
-	}()
-	for i := range sides {
-		tls, encrypted := x.tls && i == 0, x.encrypted && i == 0
-		sides[i].c, err = cluster.New(cluster.Options{Binary: c.Sextant, Dir: filepath.Join(dir, strconv.Itoa(i)), Certs: tls, Encrypted: encrypted})
-		if err != nil {
+	sides := make([]server, 2)
+	for i, o := range []cluster.Options{{Certs: x.tls, Encrypted: x.encrypted}, {}} {
+		o.Binary = c.Sextant
+		if sides[i], err = sextantServer(ctx, strconv.Itoa(i), o, dir, topology{}, sc.size); err != nil {
 			return nil, err
 		}
-		if tls {
-			if err := sides[i].c.SetTLS("require"); err != nil {
-				return nil, err
-			}
-		}
-		if err := sides[i].begin(ctx, sc.size); err != nil {
+		undo.add(sides[i].stop)
+		if _, err := runFio(ctx, prefill, sides[i].disk, sc.size, 0); err != nil {
 			return nil, err
 		}
 	}
 	if x.begin != nil {
-		if err := x.begin(ctx, &sides[0]); err != nil {
+		if err := x.begin(ctx, sides[0]); err != nil {
 			return nil, err
 		}
 	}
@@ -117,23 +88,7 @@ func compareCost(ctx context.Context, c Config, sc scale, x feature) (all []Cost
 	return all, nil
 }
 
-func (s *costRun) begin(ctx context.Context, size block.ByteCount) error {
-	encrypt, err := s.c.Encrypt(ctx)
-	if err != nil {
-		return err
-	}
-	if err := s.c.Start(ctx); err != nil {
-		return err
-	}
-	if _, err := s.c.Sextant(ctx, append([]string{"volume", "create", volumeName, "--size", size.String()}, encrypt...)...); err != nil {
-		return err
-	}
-	s.disk = nbdDisk(s.c.URI(0, volumeName))
-	_, err = runFio(ctx, prefill, s.disk, size, 0)
-	return err
-}
-
-func (x *feature) compare(ctx context.Context, progress io.Writer, sides []costRun, sc scale, j Job) (Cost, error) {
+func (x *feature) compare(ctx context.Context, progress io.Writer, sides []server, sc scale, j Job) (Cost, error) {
 	got := []rounds{{}, {}}
 	cpu, ops := make([]time.Duration, 2), make([]float64, 2)
 	s := Cost{Job: j.Title}
@@ -155,7 +110,7 @@ func (x *feature) compare(ctx context.Context, progress io.Writer, sides []costR
 		ops[i] += m.ops() * sc.runtime.Seconds()
 		got[i][j.Name] = append(got[i][j.Name], m)
 		if i == 0 && x.lag != nil {
-			lag, err := x.lag(ctx, &sides[0])
+			lag, err := x.lag(ctx, sides[0])
 			if err != nil {
 				return s, err
 			}
@@ -163,14 +118,14 @@ func (x *feature) compare(ctx context.Context, progress io.Writer, sides []costR
 		}
 		fmt.Fprintf(progress, "%s: %s: %.0f a second\n", j.Title, []string{"with " + x.name, "without"}[i], m.ops())
 	}
-	s.With, s.Without = got[0].median(j.Name).ops(), got[1].median(j.Name).ops()
+	s.With, s.Without = median(got[0][j.Name]).ops(), median(got[1][j.Name]).ops()
 	s.CPU, s.Plain = time.Duration(float64(cpu[0])/ops[0]), time.Duration(float64(cpu[1])/ops[1])
 	return s, nil
 }
 
 // cpu returns the CPU time that the gateway has used so far.
-func (s *costRun) cpu() (time.Duration, error) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.c.Gateways[0].Pid()))
+func (s server) cpu() (time.Duration, error) {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.cluster.Gateways[0].Pid()))
 	if err != nil {
 		return 0, block.Wrap(block.Unavailable, err, "the gateway's processor time")
 	}

@@ -1,25 +1,24 @@
-// Package bench benchmarks Sextant against another NBD server, alternating between the two in one
-// run on one machine. Absolute numbers vary between runs and machines, but the ratios within a run
-// are stable.
+// Package bench benchmarks Sextant against other block servers, and against the bounds of the
+// machine, in one run in which they take turns. Absolute numbers vary between runs and machines, but
+// the ratios within a run are stable. docs/reference/performance.md describes the method.
 //
-// It does not collect profiles (the daemons have their own) or check correctness (the other
-// integration packages do).
+// It does not check correctness (the other integration packages do).
 //
-// fio generates the load through its nbd engine, over one loopback TCP connection. The peer is
-// nbdkit's file plugin on a prewritten file, so it keeps one copy, in the page cache. Its writes
-// are durable only in the job that flushes after each write, so every job names the peer's job that
-// it is compared with. Sextant runs as separate processes: a metadata service, six segment daemons
-// and a gateway. Its writes are always durable on four of six copies, which here all share one
-// disk.
+// A scenario is a setting, such as a limited link or a file system, with its own servers and jobs.
+// Sextant runs as separate processes: a metadata service, six segment daemons and a gateway. Its
+// writes are always durable on four of six copies, which here all share one disk. One peer is always
+// nbdkit's file plugin on a prewritten file, which keeps one copy, in the page cache. Its writes are
+// durable only in the job that flushes after each write, so a job names the job of nbdkit that it is
+// compared with. A job's Bound comes from loops that do only the unavoidable disk and network I/O.
 //
 // Invariants:
-//   - Both servers serve a volume of the same size, fully written before the first job.
-//   - Each job runs on both servers for several rounds, and the server that goes first alternates.
+//   - All servers of a scenario serve a volume of the same size, fully written before the first job.
+//   - Their clients and the network loop use the same network.
+//   - Each job runs on all servers for several rounds, and the server that goes first rotates.
 //   - A server's result is its median round.
-//   - Nothing is reported if any operation failed.
+//   - Nothing is reported for a scenario in which an operation failed.
+//   - Links are shaped only in the benchmark's own network namespaces.
 //
-// The read-only jobs run twice more at the end: once with both servers' files evicted from the page
-// cache, and once over a small range that is already cached.
-//
-// The package starts no goroutines. The command is in bench/cmd.
+// Goroutines: one for each background process, and those of the bare loops and of package netns. All
+// end before Compare returns. The command is in bench/cmd.
 package bench

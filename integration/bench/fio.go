@@ -17,7 +17,7 @@ type Figures struct {
 	Ops         float64 `json:"iops"`
 	BytesSecond float64 `json:"bytes_per_second"`
 	// P50 and P99 are latencies in microseconds. If the job flushes after each write, they are the
-	// sum of the write's percentile and the flush's.
+	// sum of the write's percentile and the flush's. They are 0 for untar and pgbench.
 	P50 float64 `json:"p50_us"`
 	P99 float64 `json:"p99_us"`
 }
@@ -26,7 +26,7 @@ type Figures struct {
 type Measure struct {
 	Read  *Figures `json:"read,omitempty"`
 	Write *Figures `json:"write,omitempty"`
-	// CPU is the busy time of the whole machine, including fio, in microseconds per operation.
+	// CPU is the busy time of the whole machine, including the load, in microseconds per operation.
 	CPU float64 `json:"cpu_us_per_op"`
 }
 
@@ -46,6 +46,8 @@ func fioArgs(j Job, d disk, size block.ByteCount, runtime time.Duration) []strin
 	args = append(args, "--rw="+j.Pattern,
 		fmt.Sprintf("--bs=%d", j.BlockSize), fmt.Sprintf("--iodepth=%d", j.Depth), fmt.Sprintf("--size=%d", size),
 		"--output-format=json", "--norandommap",
+		"--thread",       // one process, so that killing it ends the load
+		"--randrepeat=0", // or each round would visit the same blocks, and find them cached
 		"--lat_percentiles=1", "--clat_percentiles=0", "--percentile_list=50:99",
 	)
 	if j.ReadPercent > 0 {
@@ -54,39 +56,33 @@ func fioArgs(j Job, d disk, size block.ByteCount, runtime time.Duration) []strin
 	if j.FlushEach {
 		args = append(args, "--fsync=1")
 	}
+	if j.passPercent > 0 {
+		args = append(args, fmt.Sprintf("--io_size=%d", size*block.ByteCount(j.passPercent)/100))
+	}
 	if runtime > 0 {
 		args = append(args, "--time_based", fmt.Sprintf("--runtime=%dms", runtime.Milliseconds()))
 	}
 	return args
 }
 
+func fioCommand(ctx context.Context, j Job, d disk, size block.ByteCount, runtime time.Duration) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "fio", fioArgs(j, d, size, runtime)...)
+	cmd.Env = append(os.Environ(), d.env...)
+	return cmd
+}
+
 // runFio runs one job and returns its result. It returns Unavailable if fio is missing or fails, or
 // if an I/O operation fails.
 func runFio(ctx context.Context, j Job, d disk, size block.ByteCount, runtime time.Duration) (Measure, error) {
-	before, err := readCPU()
-	if err != nil {
-		return Measure{}, err
-	}
-	cmd := exec.CommandContext(ctx, "fio", fioArgs(j, d, size, runtime)...)
-	cmd.Env = append(os.Environ(), d.env...)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return Measure{}, block.Wrap(block.Unavailable, err, "fio %s on %s: %s%s", j.Name, d.name, &stderr, tail(out))
-	}
-	after, err := readCPU()
-	if err != nil {
-		return Measure{}, err
-	}
-	m, total, err := parseFio(out, j)
-	if err != nil {
-		return Measure{}, err
-	}
-	if total > 0 {
-		m.CPU = float64((after - before).Microseconds()) / total
-	}
-	return m, nil
+	return withCPU(func() (Measure, float64, error) {
+		cmd := fioCommand(ctx, j, d, size, runtime)
+		var stdout, stderr bytes.Buffer
+		cmd.Stdout, cmd.Stderr = &stdout, &stderr
+		if err := d.client.do(cmd.Run); err != nil {
+			return Measure{}, 0, block.Wrap(block.Unavailable, err, "fio %s on %s: %s%s", j.Name, d.name, &stderr, tail(stdout.Bytes()))
+		}
+		return parseFio(stdout.Bytes(), j)
+	})
 }
 
 // fioOutput is the subset of fio's JSON output that parseFio uses.

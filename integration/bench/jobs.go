@@ -6,7 +6,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// Job is one fio workload.
+// Job is one workload.
 type Job struct {
 	// Name identifies the job. Title is shown in reports.
 	Name, Title string
@@ -20,10 +20,34 @@ type Job struct {
 	FlushEach bool
 	// Cache is the state of the page cache that the job starts with.
 	Cache Cache
-	// Against names the job of the peer that ours is compared with.
+	// Against names the job that ours is compared with on a peer whose writes are durable only when
+	// they are flushed. Other peers run the same job.
 	Against string
-	// Floor is the lowest acceptable IOPS ratio, or zero for no limit.
+	// Floor is the lowest acceptable share of the job's Bound, or zero for no limit.
 	Floor float64
+
+	// program generates the load. Unless it is fio, Pattern, BlockSize and Depth describe the least
+	// that the disk has to do for it, from which its Bound follows.
+	program program
+	// passPercent, if not 0, ends a single pass after that share of the volume's size.
+	passPercent int
+}
+
+type program int
+
+const (
+	programFio program = iota
+	programAppend
+	programUntar
+	programPgbench
+)
+
+// writePercent returns the share of the job's operations that are writes.
+func (j Job) writePercent() int {
+	if j.Pattern == "read" || j.Pattern == "randread" {
+		return 0
+	}
+	return 100 - j.ReadPercent
 }
 
 // Cache is the state of the page caches of a server when a job begins.
@@ -41,26 +65,37 @@ const (
 
 const flushed = "randwrite-qd1-flush"
 
-// Jobs lists all workloads in the order in which they run: the eight basic jobs, then the read-only
-// ones again with cold and warm caches.
+// Jobs lists fio's workloads in the order in which they run on loopback: the eight basic jobs, then
+// the read-only ones again with cold and warm caches.
 var Jobs = slices.Concat(eight, coldAndWarm(eight))
 
 var eight = []Job{
-	{Name: "randwrite-qd1", Title: "4k random write QD1", Pattern: "randwrite", BlockSize: 4 * block.KiB, Depth: 1, Against: flushed, Floor: 0.5},
-	{Name: flushed, Title: "4k random write QD1, flush after each", Pattern: "randwrite", BlockSize: 4 * block.KiB, Depth: 1, FlushEach: true, Against: flushed, Floor: 0.5},
+	{Name: "randwrite-qd1", Title: "4k random write QD1", Pattern: "randwrite", BlockSize: 4 * block.KiB, Depth: 1, Against: flushed, Floor: 0.35},
+	{
+		Name: flushed, Title: "4k random write QD1, flush after each", Pattern: "randwrite", BlockSize: 4 * block.KiB, Depth: 1,
+		FlushEach: true, Against: flushed, Floor: 0.35,
+	},
 	{Name: "randwrite-qd32", Title: "4k random write QD32", Pattern: "randwrite", BlockSize: 4 * block.KiB, Depth: 32, Against: "randwrite-qd32", Floor: 0.15},
-	{Name: "randread-qd1", Title: "4k random read QD1", Pattern: "randread", BlockSize: 4 * block.KiB, Depth: 1, Against: "randread-qd1", Floor: 0.5},
-	{Name: "randread-qd32", Title: "4k random read QD32", Pattern: "randread", BlockSize: 4 * block.KiB, Depth: 32, Against: "randread-qd32", Floor: 0.3},
-	{Name: "write-1m-qd8", Title: "1 MiB write QD8", Pattern: "write", BlockSize: block.MiB, Depth: 8, Against: "write-1m-qd8", Floor: 0.1},
-	{Name: "read-1m-qd8", Title: "1 MiB read QD8", Pattern: "read", BlockSize: block.MiB, Depth: 8, Against: "read-1m-qd8", Floor: 0.3},
+	{Name: "randread-qd1", Title: "4k random read QD1", Pattern: "randread", BlockSize: 4 * block.KiB, Depth: 1, Against: "randread-qd1", Floor: 0.1},
+	{Name: "randread-qd32", Title: "4k random read QD32", Pattern: "randread", BlockSize: 4 * block.KiB, Depth: 32, Against: "randread-qd32", Floor: 0.05},
+	{Name: "write-1m-qd8", Title: "1 MiB write QD8", Pattern: "write", BlockSize: block.MiB, Depth: 8, Against: "write-1m-qd8", Floor: 0.4},
+	{Name: "read-1m-qd8", Title: "1 MiB read QD8", Pattern: "read", BlockSize: block.MiB, Depth: 8, Against: "read-1m-qd8", Floor: 0.15},
 	{Name: "randrw-qd16", Title: "4k random 70/30 QD16", Pattern: "randrw", ReadPercent: 70, BlockSize: 4 * block.KiB, Depth: 16, Against: "randrw-qd16"},
 }
 
-// durable adapts jobs to a peer whose writes are as durable as ours, so each job is compared with
-// the same job. It clears the floors, which were set for a different peer.
-func durable(jobs []Job) (all []Job) {
-	for _, j := range jobs {
-		j.Against, j.Floor = j.Name, 0
+// fileJobs run on a file system. PostgreSQL comes last, because it keeps running.
+var fileJobs = []Job{
+	{Name: "append", Title: "4k append with fsync", program: programAppend, Pattern: "write", BlockSize: 4 * block.KiB, Depth: 1},
+	{Name: "untar", Title: "untar of 16k files, with sync", program: programUntar, Pattern: "write", BlockSize: 16 * block.KiB, Depth: 256},
+	{Name: "pgbench-1", Title: "pgbench, 1 client", program: programPgbench, Pattern: "write", BlockSize: 4 * block.KiB, Depth: 1},
+	{Name: "pgbench-8", Title: "pgbench, 8 clients", program: programPgbench, Pattern: "write", BlockSize: 4 * block.KiB, Depth: 8},
+}
+
+// jobsNamed returns some of Jobs, without their floors, which hold only on loopback.
+func jobsNamed(names ...string) (all []Job) {
+	for _, name := range names {
+		j := Jobs[slices.IndexFunc(Jobs, func(j Job) bool { return j.Name == name })]
+		j.Floor = 0
 		all = append(all, j)
 	}
 	return all
@@ -69,7 +104,7 @@ func durable(jobs []Job) (all []Job) {
 // coldAndWarm returns a cold-cache and a warm-cache variant of each read-only job.
 func coldAndWarm(jobs []Job) (all []Job) {
 	for _, j := range jobs {
-		if j.Pattern != "read" && j.Pattern != "randread" {
+		if j.writePercent() > 0 {
 			continue
 		}
 		disk, memory := j, j

@@ -45,6 +45,25 @@ func describeMachine() Machine {
 // tick is the unit of /proc/stat and /proc/PID/stat: USER_HZ is 100 wherever Linux runs.
 const tick = 10 * time.Millisecond
 
+// withCPU calls job, which returns its result and its number of operations, and adds the CPU time to
+// the result.
+func withCPU(job func() (Measure, float64, error)) (Measure, error) {
+	before, err := readCPU()
+	if err != nil {
+		return Measure{}, err
+	}
+	m, total, err := job()
+	if err != nil {
+		return Measure{}, err
+	}
+	after, err := readCPU()
+	if err != nil {
+		return Measure{}, err
+	}
+	m.CPU = microseconds(after-before) / total
+	return m, nil
+}
+
 // readCPU returns the total busy time of all CPUs.
 func readCPU() (time.Duration, error) {
 	text, err := os.ReadFile("/proc/stat")

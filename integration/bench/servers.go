@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,34 +9,52 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
-	"time"
 
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/ports"
 )
 
-// server is one of the two servers.
+// server is Sextant or one of its peers.
 type server struct {
 	name string
 	disk disk
+	// durable is set if it acknowledges a write only when the write is durable.
+	durable bool
 	// files is the server's data file or directory. It is empty for an external server.
 	files string
+	// cluster is nil unless the server is Sextant, started by the benchmark.
+	cluster *cluster.Cluster
+	// fs is the file system on disk, in a scenario that has one.
+	fs *fileSystem
 	// stop stops the server and returns any error that it had.
 	stop func() error
 }
 
 // givenServer describes an external server that is already running.
-func givenServer(name, uri string) server {
-	return server{name: name, disk: nbdDisk(uri), stop: func() error { return nil }}
+func givenServer(uri string) server {
+	return server{name: uri, disk: nbdDisk(uri, host{}), stop: func() error { return nil }}
 }
 
 const volumeName = "bench"
 
-// sextantServer starts the daemons as separate processes and creates a volume.
-func sextantServer(ctx context.Context, name, binary, dir string, size block.ByteCount) (server, error) {
-	c, err := cluster.New(cluster.Options{Binary: binary, Dir: filepath.Join(dir, name)})
+// sextantServer starts the daemons as separate processes and creates a volume. They use TLS if
+// o.Certs is set.
+func sextantServer(ctx context.Context, name string, o cluster.Options, dir string, t topology, size block.ByteCount) (server, error) {
+	o.Dir = filepath.Join(dir, name)
+	if t != (topology{}) {
+		o.Machine = t.machine
+	}
+	c, err := cluster.New(o)
+	if err != nil {
+		return server{}, err
+	}
+	if o.Certs {
+		if err := c.SetTLS("require"); err != nil {
+			return server{}, err
+		}
+	}
+	encrypt, err := c.Encrypt(ctx)
 	if err != nil {
 		return server{}, err
 	}
@@ -45,41 +62,39 @@ func sextantServer(ctx context.Context, name, binary, dir string, size block.Byt
 	if err := c.Start(ctx); err != nil {
 		return server{}, errors.Join(err, stop())
 	}
-	if _, err := c.Sextant(ctx, "volume", "create", volumeName, "--size", size.String()); err != nil {
+	if _, err := c.Sextant(ctx, append([]string{"volume", "create", volumeName, "--size", size.String()}, encrypt...)...); err != nil {
 		return server{}, errors.Join(err, stop())
 	}
-	return server{name: name, disk: nbdDisk(c.URI(0, volumeName)), files: filepath.Join(dir, name), stop: stop}, nil
+	return server{name: name, disk: nbdDisk(c.URI(0, volumeName), t.client), durable: true, files: o.Dir, cluster: c, stop: stop}, nil
 }
 
-// nbdkitServer starts nbdkit on a file of zeroes that was written to disk once.
-func nbdkitServer(ctx context.Context, name, dir string, size block.ByteCount) (server, error) {
+// nbdkitServer starts nbdkit in the client's zone, on a file of zeroes that was written to disk once.
+func nbdkitServer(ctx context.Context, name, dir string, t topology, size block.ByteCount) (server, error) {
 	file := filepath.Join(dir, name+".img")
 	if err := preallocate(file, size); err != nil {
 		return server{}, err
 	}
-	addr, err := ports.Reserve()
+	reserved, err := ports.Reserve()
 	if err != nil {
 		return server{}, err
 	}
-	cmd := exec.Command("nbdkit", "--foreground", "--exit-with-parent", "-i", "127.0.0.1", "-p", fmt.Sprint(addr.Port), "file", file)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	if err := cmd.Start(); err != nil {
-		return server{}, block.Wrap(block.NotFound, err, "starting nbdkit (scripts/deps installs it)")
+	at, port := t.storage[0], fmt.Sprint(reserved.Port)
+	p, err := at.start(exec.Command("nbdkit", "--foreground", "-i", at.addr(), "-p", port, "file", file))
+	if err != nil {
+		return server{}, err
 	}
-	stop := func() error {
-		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
-			return block.Wrap(block.Unavailable, err, "ending nbdkit: %s", &stderr)
+	addr := net.JoinHostPort(at.addr(), port)
+	if err := p.await(ctx, func() error {
+		conn, err := t.client.dial(ctx, addr)
+		if err == nil {
+			conn.Close()
 		}
-		if err := cmd.Wait(); err != nil {
-			return block.Wrap(block.Unavailable, err, "nbdkit: %s", &stderr)
-		}
-		return nil
+		return err
+	}); err != nil {
+		_ = p.kill() // it may have exited
+		return server{}, err
 	}
-	if err := await(ctx, addr.String()); err != nil {
-		return server{}, errors.Join(err, stop())
-	}
-	return server{name: name, disk: nbdDisk("nbd://" + addr.String() + "/"), files: file, stop: stop}, nil
+	return server{name: name, disk: nbdDisk("nbd://"+addr+"/", t.client), files: file, stop: p.stop}, nil
 }
 
 // preallocate writes a file of zeroes. With fallocate alone, the first write to each block would be
@@ -104,29 +119,4 @@ type zeroes struct{}
 func (zeroes) Read(p []byte) (int, error) {
 	clear(p)
 	return len(p), nil
-}
-
-const (
-	awaitTimeout = 10 * time.Second
-	awaitPause   = 10 * time.Millisecond
-)
-
-// await waits until addr accepts connections.
-func await(ctx context.Context, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
-	defer cancel()
-	tick := time.NewTicker(awaitPause)
-	defer tick.Stop()
-	for {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-		if err == nil {
-			conn.Close()
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return block.Wrap(block.Unavailable, err, "nothing is listening at %s", addr)
-		}
-	}
 }

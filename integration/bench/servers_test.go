@@ -21,7 +21,8 @@ import (
 func TestCompareMeasuresBothServers(t *testing.T) {
 	dir := t.TempDir()
 	jobs := []Job{Jobs[1], Jobs[7]}
-	run, err := compareAt(t.Context(), Config{Dir: dir, Quick: true, Progress: io.Discard}, scale{16 * block.MiB, 200 * time.Millisecond, 2, jobs})
+	c := Config{Dir: dir, Quick: true, Progress: io.Discard}
+	run, err := compareAt(t.Context(), c, scale{16 * block.MiB, 200 * time.Millisecond, 2}, []scenario{{jobs: jobs}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,6 +32,9 @@ func TestCompareMeasuresBothServers(t *testing.T) {
 	for _, r := range run.Results {
 		if len(r.Rounds.Ours) != 2 || len(r.Rounds.Peers) != 2 {
 			t.Errorf("%s: rounds %+v", r.Job, r.Rounds)
+		}
+		if len(r.BoundRounds) != 2 || r.Bound.Disk <= 0 || r.Bound.Network <= 0 || r.Share != r.Ours.ops()/min(r.Bound.Disk, r.Bound.Network) {
+			t.Errorf("%s: share %v of %+v", r.Job, r.Share, r.BoundRounds)
 		}
 		for _, m := range []Measure{r.Ours, r.Peers} {
 			if f := m.Write; f == nil || f.Ops <= 0 || f.BytesSecond < 4096 || f.P50 <= 0 || f.P99 < f.P50 {
@@ -67,7 +71,7 @@ func TestCompareMeasuresBothServers(t *testing.T) {
 // behind.
 func TestCostIsMeasured(t *testing.T) {
 	c := Config{Sextant: cluster.Build(t), Dir: t.TempDir(), Progress: io.Discard}
-	all, err := compareCost(t.Context(), c, scale{size: 16 * block.MiB, runtime: 200 * time.Millisecond, rounds: 1}, feature{name: "TLS", jobs: eight[:1], tls: true})
+	all, err := compareCost(t.Context(), c, scale{16 * block.MiB, 200 * time.Millisecond, 1}, feature{name: "TLS", jobs: eight[:1], tls: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +85,7 @@ func TestCostIsMeasured(t *testing.T) {
 
 func TestFailuresAreReported(t *testing.T) {
 	c := Config{Dir: t.TempDir(), Progress: io.Discard, URI: "nbd://127.0.0.1:1/none"}
-	if _, err := compareAt(t.Context(), c, scale{16 * block.MiB, time.Second, 1, nil}); !errors.Is(err, block.Unavailable) {
+	if _, err := compareAt(t.Context(), c, scale{16 * block.MiB, time.Second, 1}, scenarios[:1]); !errors.Is(err, block.Unavailable) {
 		t.Errorf("with no listener: %v", err)
 	}
 	c.Sextant = "/nonexistent"
@@ -89,6 +93,11 @@ func TestFailuresAreReported(t *testing.T) {
 		t.Errorf("a binary and a URI: %v", err)
 	}
 	c.URI = ""
+	for _, bad := range []Config{{Size: block.MiB}, {Size: block.GiB + 1}, {Runtime: -time.Second}} {
+		if _, err := Compare(t.Context(), bad); !errors.Is(err, block.Invalid) {
+			t.Errorf("%+v: %v", bad, err)
+		}
+	}
 	if _, err := Compare(t.Context(), c); !errors.Is(err, block.Unavailable) {
 		t.Errorf("with a missing binary: %v", err)
 	}
@@ -98,7 +107,7 @@ func TestFailuresAreReported(t *testing.T) {
 // it before a warm job.
 func TestReadsColdAndWarm(t *testing.T) {
 	const size = 16 * block.MiB
-	s, err := nbdkitServer(t.Context(), "nbdkit", t.TempDir(), size)
+	s, err := nbdkitServer(t.Context(), "nbdkit", t.TempDir(), topology{}, size)
 	if err != nil {
 		t.Fatal(err)
 	}

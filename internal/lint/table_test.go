@@ -191,7 +191,7 @@ var table = map[string]limits{
 	".":                       {level: 4},
 	"integration":             {level: 4, third: append([]string{zstdPath}, testLibraries...)},
 	"integration/backup":      {level: 4, third: testLibraries},
-	"integration/bench":       {level: 4, third: []string{unixPath}},
+	"integration/bench":       {level: 4, third: []string{unixPath, protobufPath}},
 	"integration/bench/cmd":   {level: 4},
 	"integration/cluster":     {level: 4, third: []string{unixPath}},
 	"integration/conformance": {level: 4, third: testLibraries},

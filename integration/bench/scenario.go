@@ -1,0 +1,115 @@
+package bench
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/sextantdisk/sextant/integration/netns"
+	"github.com/sextantdisk/sextant/internal/block"
+)
+
+// scenario is a setting in which jobs run. Each scenario starts its own servers.
+type scenario struct {
+	name, title string
+	jobs        []Job
+	// maxSize limits the size of the volume, so that writing it does not take long. 0 is no limit.
+	maxSize block.ByteCount
+	// network builds the topology. It is nil for loopback.
+	network func(*netns.Network) (topology, error)
+	// tls turns on TLS between Sextant's daemons.
+	tls bool
+	// mounted runs the jobs on a file system.
+	mounted bool
+	// full sizes Sextant's stores so that fullPercent of them is live.
+	full bool
+	// serial profiles Sextant, instead of comparing it with peers.
+	serial bool
+}
+
+const localScenario = "local"
+
+var (
+	linkJobs   = jobsNamed("randwrite-qd32", "write-1m-qd8")
+	serialJobs = jobsNamed("randwrite-qd32", "randread-qd32", "write-1m-qd8", "read-1m-qd8")
+)
+
+var scenarios = []scenario{
+	{name: localScenario, title: "Loopback", jobs: Jobs},
+	{name: "link", title: "The client's link sends 1 Gbit/s", jobs: linkJobs, maxSize: 256 * block.MiB, network: limitedLink},
+	{
+		name: "link-tls", title: "The client's link sends 1 Gbit/s, and only Sextant uses TLS",
+		jobs: linkJobs, maxSize: 256 * block.MiB, network: limitedLink, tls: true,
+	},
+	{
+		name: "zones", title: "Zones are 1 ms apart", maxSize: 256 * block.MiB, network: distantZones,
+		jobs: jobsNamed("randwrite-qd1", flushed, "randwrite-qd32", "randread-qd1-memory", "randread-qd32-memory"),
+	},
+	{name: "fs", title: "Through ext4", jobs: fileJobs, maxSize: block.GiB, mounted: true},
+	{
+		name: "full", title: fmt.Sprintf("Sextant's disks are %d %% live", fullPercent), maxSize: block.GiB, full: true,
+		jobs: jobsNamed("randwrite-qd32", "randwrite-qd1", flushed, "randrw-qd16"),
+	},
+	{name: "serial", title: "Serial goroutines", jobs: serialJobs, maxSize: 512 * block.MiB, serial: true},
+	{name: "serial-tls", title: "Serial goroutines, with TLS", jobs: serialJobs, maxSize: 512 * block.MiB, serial: true, tls: true},
+}
+
+// ScenarioNames returns the names that Config.Scenarios accepts, in the order in which they run.
+func ScenarioNames() (names []string) {
+	for _, s := range scenarios {
+		names = append(names, s.name)
+	}
+	return names
+}
+
+// lacks returns what the scenario needs and does not have, or "" if it can run.
+func (s scenario) lacks(c Config, root bool) string {
+	switch {
+	case s.name != localScenario && (c.Sextant == "" || c.PeerURI != ""):
+		return "servers that the benchmark starts itself, Sextant among them"
+	case (s.network != nil || s.mounted) && !root:
+		return "root"
+	}
+	return ""
+}
+
+// selectScenarios returns the scenarios that c names. If it names none, it returns all that can run,
+// and reports the others to c.Progress. Error kind: Invalid.
+func selectScenarios(c Config) (selected []scenario, err error) {
+	names := strings.FieldsFunc(c.Scenarios, func(r rune) bool { return r == ',' })
+	for _, name := range names {
+		if !slices.Contains(ScenarioNames(), name) {
+			return nil, block.Errorf(block.Invalid, "there is no scenario %q: choose from %s", name, strings.Join(ScenarioNames(), ", "))
+		}
+	}
+	for _, s := range scenarios {
+		if len(names) > 0 && !slices.Contains(names, s.name) {
+			continue
+		}
+		switch missing := s.lacks(c, os.Geteuid() == 0); {
+		case missing == "":
+			selected = append(selected, s)
+		case len(names) > 0:
+			return nil, block.Errorf(block.Invalid, "scenario %s needs %s", s.name, missing)
+		default:
+			fmt.Fprintf(c.Progress, "scenario %s is left out: it needs %s\n", s.name, missing)
+		}
+	}
+	return selected, nil
+}
+
+// buildTopology returns the scenario's topology, which lasts until undo runs.
+func (s scenario) buildTopology(undo *cleanups) (topology, error) {
+	if s.network == nil {
+		return topology{}, nil
+	}
+	n, err := netns.New(0)
+	if err != nil {
+		return topology{}, err
+	}
+	undo.add(func() error { n.Close(); return nil })
+	t, err := s.network(n)
+	t.network = n
+	return t, err
+}
