@@ -67,8 +67,8 @@ type Writer struct {
 		sync.Mutex
 		idle    sync.Cond // signaled when writing becomes false; uses this mutex
 		pending batch
-		// writing is set while a goroutine has the right to write. That goroutine also sends
-		// pending.
+		// writing is set while a goroutine has the exclusive right to write to the connection. That
+		// goroutine also sends the messages that are queued in pending meanwhile.
 		writing bool
 		// err is set once, when the connection becomes unusable. It is the write error, or an error
 		// of kind Closed.
@@ -184,12 +184,12 @@ func (w *Writer) Flush() {
 	w.wake <- struct{}{}
 }
 
-// takeLocked moves the pending messages to out, which must be empty. The caller must have the right
-// to write.
+// takeLocked moves the pending messages to w.out, which must be empty. The caller must be the
+// goroutine that set mu.writing.
 func (w *Writer) takeLocked() { w.out, w.mu.pending = w.mu.pending, w.out }
 
-// sent records that n bytes were sent. If out is now empty, sent refills it from pending. If
-// nothing is pending either, it gives up the right to write and returns true.
+// sent records that n bytes were sent. If the batch w.out is now empty, sent refills it with the
+// pending messages. If there are none, it clears mu.writing and returns true.
 func (w *Writer) sent(n int) (finished bool) {
 	w.writes.Add(1)
 	if left := w.queued.Add(-int64(n)); w.onLow != nil && left < w.lowWater && left+int64(n) >= w.lowWater {
@@ -241,8 +241,8 @@ func (w *Writer) fail(err error) {
 	w.mu.Unlock()
 }
 
-// run is the background goroutine. It has the right to write from each receive on wake until
-// everything has been sent.
+// run is the background goroutine. Each receive on w.wake makes it the connection's only writer
+// until everything has been sent.
 func (w *Writer) run() {
 	defer close(w.done)
 	for range w.wake {
@@ -377,8 +377,8 @@ func (b *batch) addBody(p []byte) {
 	}
 }
 
-// addClaim arranges for o to be released once everything added so far has been sent. If o's message has
-// no body, the next message's head may share its last piece, and o is then released after that head.
+// addClaim arranges for o, a message's owner, to be released once everything added so far is sent.
+// If that message has no body, the release may also wait for the next message's head.
 func (b *batch) addClaim(o Releaser) {
 	if o != nil {
 		b.claims = append(b.claims, claim{owner: o, end: len(b.pieces)})

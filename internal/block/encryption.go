@@ -31,7 +31,6 @@ func (k DataKey) Secret() []byte {
 	return (*k.bytes)[:]
 }
 
-// hidden is printed in place of a secret.
 const hidden = "[secret]"
 
 func (DataKey) String() string { return hidden }

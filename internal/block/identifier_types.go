@@ -102,9 +102,9 @@ func CheckNewVolumeName(s string) error {
 	return CheckName("volume", s)
 }
 
-// Boot counts the starts of a segment daemon on one data directory. It is written to the directory
-// before the daemon registers. A directory whose count is not above the last registered count is
-// therefore an old copy of the disk (rule R28).
+// Boot counts the starts of a segment daemon on one data directory. The daemon increments it on
+// disk before it registers with the metadata service. A directory whose count is not above the last
+// registered one must therefore be an old copy of the disk (rule R28).
 type Boot uint64
 
 // LogLength is the number of the next batch in a segment daemon's log, or 0 if unknown. All earlier

@@ -104,7 +104,6 @@ func (f *Folder) Look() (changed bool, err error) {
 	return true, nil
 }
 
-// read reads the files without parsing them.
 func (f *Folder) read() (files, error) {
 	cert, key := f.ownFiles()
 	all := files{cert: nil, key: nil, CAFile: nil, RevokedFile: nil}
@@ -123,8 +122,8 @@ func (f *Folder) read() (files, error) {
 	return all, checkKeyMode(filepath.Join(f.path, key))
 }
 
-// ownFiles returns the names of this process's certificate and key files. They are the server files,
-// except for a cluster peer that has none, such as an operator.
+// ownFiles returns the names of this process's certificate and key files: the server files, or the
+// client files if it calls the cluster and has no server certificate, like an operator's command.
 func (f *Folder) ownFiles() (cert, key string) {
 	if _, err := os.Stat(filepath.Join(f.path, CertFile)); f.peers && errors.Is(err, fs.ErrNotExist) {
 		return clientCertFile, clientKeyFile
@@ -146,7 +145,6 @@ func (f *Folder) missingFileHint() string {
 	return "the directory needs " + cert + " and " + key
 }
 
-// parse validates the files and builds an identity from them.
 func (f *Folder) parse(all files) (*identity, error) {
 	at := func(name string) string { return filepath.Join(f.path, name) }
 	certFile, keyFile := CertFile, KeyFile
@@ -285,7 +283,7 @@ func (f *Folder) Revoked(s tls.ConnectionState) error {
 	return id.revoked.check(chains)
 }
 
-// Until returns the earliest expiry time of the certificates that peers must accept.
+// Until returns the earliest expiry time among the directory's certificates that peers must accept.
 func (f *Folder) Until() time.Time { return f.current.Load().expiry }
 
 // Hosts returns the host names and addresses for which the server's certificate is valid.

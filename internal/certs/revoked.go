@@ -19,8 +19,8 @@ func serialOf(issuer []byte, number *big.Int) serial { return serial{string(issu
 // revocation is the parsed contents of RevokedFile.
 type revocation struct {
 	// certs holds the revoked certificates. The value is nil if the revoking CA is in CAFile.
-	// Otherwise it is that CA's list, which applies to peers that present the CA as an
-	// intermediate.
+	// Otherwise it is the revocation list, which applies only if a peer presents its signer as an
+	// intermediate CA.
 	certs map[serial]*x509.RevocationList
 	// issued holds, for each CA in CAFile, the time of its newest non-empty list.
 	issued map[string]time.Time

@@ -20,7 +20,6 @@ func States() map[string]*page.Known {
 		"large": large(), "silent": leaderless(), "never": neverAnswered()}
 }
 
-// id returns a fixed id derived from n.
 func id[T ~[16]byte](n int) (x T) {
 	x[0], x[14], x[15] = 0xa5, byte(n>>8), byte(n)
 	return x

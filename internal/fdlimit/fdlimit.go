@@ -32,9 +32,10 @@ import (
 )
 
 const (
-	// The reserve and the open log files each get 1/share of the limit.
+	// The descriptors withheld from clients, and those for open log files, are each 1/share of the
+	// limit.
 	share = 4
-	// maxReserve is the maximum size of the reserve.
+	// maxReserve is the most descriptors that are withheld from client connections.
 	maxReserve = 1024
 	// maxFiles is the maximum number of log files kept open. Each pins an inode in memory, while
 	// reopening one takes only microseconds.
@@ -72,16 +73,16 @@ type Class uint8
 
 // The connection classes.
 const (
-	// Clients may not use any of the reserve.
+	// Clients may not use any of the reserved file descriptors.
 	Clients Class = iota
-	// Peers are daemons of the same cluster. They may use half of the reserve.
+	// Peers are daemons of the same cluster. They may use half of the reserved file descriptors.
 	Peers
 )
 
 // logInterval is the minimum interval between log messages about refused connections.
 const logInterval = 10 * time.Second
 
-// Guard wraps l so that it closes new connections whose descriptors fall in the reserve.
+// Guard wraps l so that it closes new connections when only reserved file descriptors are left.
 func Guard(l net.Listener, class Class, log *slog.Logger) net.Listener {
 	return guard(l, class, log, Limit())
 }

@@ -31,9 +31,9 @@ type Action uint8
 // The actions.
 const (
 	None Action = iota
-	// Ping: ensure that a request is outstanding, and call Expect if one is.
+	// Ping: send a request unless one is outstanding, and call Watch.Expect if a reply is then due.
 	Ping
-	// Probe: look up the daemon's address, handshake on a new connection, and call Probed.
+	// Probe: look up the daemon's address, handshake on a new connection, and call Watch.Probed.
 	Probe
 	// Reconnect: close the connection, and only then dial again (D11).
 	Reconnect

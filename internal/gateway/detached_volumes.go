@@ -64,7 +64,8 @@ type Detached struct {
 	Keys      restore.Unlocker
 }
 
-// volumeConfig is like newVolumeConfig, for volumes that any client may take over.
+// volumeConfig returns the configuration with which a command opens volumes. Any client may take
+// such a volume over.
 func (d Detached) volumeConfig(ctx context.Context, description string) (volume.Config, block.ClusterID, error) {
 	info, err := d.Metadata.ClusterInfo(ctx)
 	if err != nil {
@@ -121,8 +122,8 @@ func (d Detached) Fill(ctx context.Context, v metadata.Volume, from *view.View, 
 		return err
 	}
 	defer manager.Release(open)
-	// Bytes reads every table of the restore point, which is slow, so the volume is opened first.
-	// Otherwise a gateway could open it for an upload meanwhile, and then fence this command.
+	// from.Bytes reads all of the restore point's block tables, which is slow, so the volume is opened
+	// first. Otherwise a gateway could open it for a backup meanwhile, and then fence this command.
 	size, err := from.Bytes()
 	if err != nil {
 		return err

@@ -141,8 +141,8 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 	return g, nil
 }
 
-// startReporter starts the periodic reports to the metadata service, and the key check that feeds
-// them.
+// startReporter starts the periodic reports to the metadata service. They include the result of
+// checking that this gateway can still unlock its encrypted volumes.
 func (g *Gateway) startReporter(cfg Config, id metadata.GatewayID, keys *keyring) {
 	client := cfg.Metadata
 	check := &keyCheck{keys: keys, gateway: id, client: client, clock: clock.Real()}
@@ -364,7 +364,6 @@ func (g *Gateway) Addr() string {
 	return g.listeners[0].Addr().String()
 }
 
-// closeListeners closes the listeners of a gateway that failed to start.
 func (g *Gateway) closeListeners() {
 	for _, ln := range g.listeners {
 		ln.Close()

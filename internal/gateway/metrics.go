@@ -16,8 +16,8 @@ import (
 	"github.com/sextantdisk/sextant/volume/pg"
 )
 
-// maxSegmentSeries bounds how many segments have their own series on a gateway. The segments of the
-// first groups get them. Aggregates still cover all segments.
+// maxSegmentSeries bounds how many segments have their own metric series on a gateway. Those of the
+// first protection groups get them. Aggregate metrics still cover all segments.
 const maxSegmentSeries = 6 * 512
 
 var (
@@ -43,8 +43,8 @@ var (
 		"only the first 512 groups of a gateway.", "volume", "pg", "segment", "node")
 )
 
-// requestBounds lists the latency classes that become buckets of volume_request_seconds. It has
-// fewer buckets than nbd_request_seconds because there is a histogram for each volume.
+// requestBounds selects the buckets of metadata.Requests that volume_request_seconds exports. It
+// has fewer than nbd_request_seconds because there is a histogram for each volume.
 var requestBounds = [...]int{2, 3, 4, 5, 6, 7, 8, 10, 12, 14, 17, 20}
 
 // emitRequests emits r as a latency histogram and a byte counter.

@@ -60,7 +60,7 @@ func export(v metadata.Volume, size block.ByteCount) nbd.Export {
 	}
 }
 
-// exportFor returns the export as presented to a client that has identified itself. The canonical name
+// exportFor adapts e for a client that has given its own name. The export's canonical name then
 // contains the volume's id, so the client reconnects to the same volume even after a rename (D13).
 func exportFor(asked greet.Name, e nbd.Export, id block.VolumeID) nbd.Export {
 	if asked.Client != "" {
@@ -98,9 +98,9 @@ func (b *backend) Describe(ctx context.Context, caller nbd.Caller, name string) 
 	return e, nil
 }
 
-// failIfClusterChanged shuts down an idle gateway if the metadata service now belongs to a
-// different cluster than at the gateway's startup, for example because a member was then running
-// with the wrong directory. Such a gateway cannot serve any client.
+// failIfClusterChanged shuts down an idle gateway if the metadata service's cluster ID has changed
+// since the gateway started, as when a member was first run with the wrong directory. Such a
+// gateway cannot serve any client.
 func (b *backend) failIfClusterChanged() {
 	if b.client.Abandoned() && len(b.manager.Volumes()) == 0 {
 		b.fail(block.Errorf(block.Unavailable,
@@ -260,7 +260,7 @@ func (d *device) Submit(r *nbd.Request) {
 // Size returns the volume's current size.
 func (d *device) Size() block.ByteCount { return d.v.Size() }
 
-// Attend lets the volume monitor the client's end of the connection.
+// Attend lets the volume check whether the client on this connection is still alive.
 func (d *device) Attend(p nbd.Peer) { d.guest.Watch(p) }
 
 // Took records a completed read or write in the volume's traffic counters.

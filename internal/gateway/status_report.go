@@ -22,7 +22,7 @@ type reporter struct {
 	client  *metadata.Client
 	id      metadata.GatewayID
 	address string
-	// notices are called before each report. They must not block.
+	// notices return the warnings to include in each report. They must not block.
 	notices []func() []metadata.GatewayNotice
 	log     *slog.Logger
 	logged  certs.LogLimiter
@@ -58,8 +58,8 @@ func (r *reporter) send(ctx context.Context, report metadata.GatewayReport, time
 	defer cancel()
 	switch err := r.client.ReportGateway(ctx, report); {
 	case err == nil, errors.Is(err, block.Version), errors.Is(err, block.Unavailable), ctx.Err() != nil:
-		// Nothing to log: an older leader keeps no list, and the metadata client logs a missing
-		// leader.
+		// Nothing to log: an older leader does not track gateways, and the metadata client already logs
+		// when there is no leader.
 	case r.logged.Allow():
 		r.log.Warn("the metadata service refuses this gateway's report, so status does not list the gateway", "err", err)
 	}

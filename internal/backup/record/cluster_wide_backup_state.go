@@ -10,15 +10,16 @@ import (
 // Level is the first cluster version at which the metadata service keeps backup records.
 const Level = 7
 
-// Generation is a counter that rises whenever the cluster's knowledge of the store may have become
-// false: when backup= is changed or backup-begun is reset, when the cluster claims the store, and
-// when the confirmed ownership token is lost. Reports from an earlier generation are refused (K33).
+// Generation is a counter that rises whenever the cluster's knowledge of the backup store may have
+// become false: when the setting backup changes or backup-begun is reset, when the cluster claims
+// the store, and when its ownership Token vanishes. Reports from earlier generations are refused
+// (K33).
 type Generation uint64
 
-// TokenNumber orders tokens.
+// TokenNumber is the sequence number of an ownership Token.
 type TokenNumber uint64
 
-// Token is an empty object's name, by which a cluster shows that it owns a store (K30).
+// Token names an empty object that a cluster writes to the backup store to show ownership (K30).
 type Token struct {
 	Number TokenNumber
 	Random [16]byte
@@ -34,9 +35,10 @@ const (
 	// Conflict means that another cluster uses the store. It stops deletions, compaction and new
 	// sessions until this cluster claims the store. Running sessions continue.
 	Conflict Ownership = 1
-	// Recovered follows --accept-older. Nothing is written until an operator sets backup=.
+	// Recovered means that the metadata service was recovered from an older state (--accept-older).
+	// Nothing is written to the store until an operator sets the backup address again.
 	Recovered Ownership = 2
-	// Claiming follows Recovered, and lasts until a gateway has claimed the store.
+	// Claiming follows Recovered, until a gateway has made this cluster the backup store's owner.
 	Claiming Ownership = 3
 )
 
@@ -48,12 +50,12 @@ type Retention struct{ All, Days, Weeks time.Duration }
 // daily or weekly ones.
 const SpareKeep = time.Hour
 
-// Longest returns the longest of the three.
+// Longest returns the longest of the three retention periods.
 func (r Retention) Longest() time.Duration { return max(r.All, r.Days, r.Weeks) }
 
 // Cluster is the state of the cluster's backup as a whole.
 type Cluster struct {
-	// Active is false below Level. No other field is then set.
+	// Active is false while the cluster version is below Level. No other field is then set.
 	Active     bool
 	ID         block.ClusterID
 	Address    string // the setting backup; empty if there is no backup
@@ -66,20 +68,21 @@ type Cluster struct {
 	// never after Now.
 	Date      time.Time
 	Ownership Ownership
-	// Confirmed is the last token that was seen in this store in this generation, or zero.
+	// Confirmed is this cluster's last ownership token seen in the store in this Generation, or zero.
 	Confirmed Token
 	// Fresh means that ownership of the store was confirmed recently enough for sessions and
 	// deletions to begin without writing another token.
 	Fresh bool
-	// Adopted means that, in this generation, the store's volumes were listed and every record was
-	// checked against the store. Nothing expires before that.
+	// Adopted means that, in this Generation, the volumes in the backup store were listed and each
+	// volume's Record was checked against the store. No backup data expires before that.
 	Adopted bool
-	// Revision numbers the last change, including the advance of a head. Published is the revision
-	// of the last catalog that was written to the store.
+	// Revision numbers the last change to the backup metadata, including upload progress. Published is
+	// the revision of the last catalog (list of volumes) that was written to the backup store.
 	Revision, Published Revision
 }
 
-// Day returns the length of the backup's one-day delays, which are shorter for a spare store.
+// Day returns the length of the backup's one-day waits, such as that before expired objects are
+// deleted. They are shorter for a store that may use only spare disk space.
 func (c *Cluster) Day() time.Duration {
 	if c.Spare {
 		return 10 * time.Minute
@@ -96,7 +99,7 @@ type Publication struct {
 	Settings []metadata.SettingText
 	// Entries are the live and trashed volumes, by id. It is empty if More is set.
 	Entries []Entry
-	// Changed are the volumes whose records are not published.
+	// Changed are the volumes whose latest metadata has yet to be written to the backup store.
 	Changed []Changed
 	// More means that Changed is incomplete. Publish it, and ask again before writing a catalog.
 	More bool
@@ -113,12 +116,12 @@ type Entry struct {
 	Empty    bool // it has no groups, and reads nothing from an origin
 }
 
-// Changed is a volume to be published.
+// Changed is a volume whose latest metadata has yet to be written to the backup store.
 type Changed struct {
 	Record Record
-	// Volume has the settings and the wrapped keys. Its PGs is 1 if the volume has any group. For a
-	// purged volume it is the last description. If that description is already published, and only
-	// the snapshots or Deletion have changed, Volume has only the ID and name.
+	// Volume has the settings and the wrapped keys. Volume.PGs is 1 if the volume has any group. A
+	// permanently deleted volume has its last settings. If those are already in the backup store, and
+	// only Record.Snapshots or Record.Deletion have changed, Volume has only the ID and name.
 	Volume metadata.Volume
 }
 

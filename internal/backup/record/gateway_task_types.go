@@ -13,24 +13,26 @@ type TaskKind uint8
 // The kinds of tasks, each with the metadata calls that complete it. The first four concern the
 // whole cluster, and the others one volume.
 const (
-	// TaskClaim claims the store after --accept-older: Claim.
+	// TaskClaim makes the cluster the store's owner after a metadata recovery. It calls Claim.
 	TaskClaim TaskKind = 1
-	// TaskToken writes an ownership token to the store: DrawToken, ConfirmToken.
+	// TaskToken writes an ownership token to the store. It calls DrawToken and ConfirmToken.
 	TaskToken TaskKind = 2
-	// TaskPublish writes records and the catalog: Publication, Published.
+	// TaskPublish writes volume metadata to the backup store. It calls Publication and Published.
 	TaskPublish TaskKind = 3
-	// TaskSurvey lists the volumes in the store: Found.
+	// TaskSurvey lists the volumes in the backup store, and reports them by calling Found.
 	TaskSurvey TaskKind = 4
-	// TaskCheck compares a history with its record: Checked, and MoveOrigin if OriginElsewhere is set.
+	// TaskCheck compares a volume's stored backup with its Record, and calls Checked. If
+	// Record.OriginElsewhere is set, it also calls MoveOrigin.
 	TaskCheck TaskKind = 5
-	// TaskRepair goes to the gateway that serves the volume. Its session must do the work in
-	// Record.Repair, or was fenced and must be replaced.
+	// TaskRepair tells the gateway that serves a volume to upload the damaged data again (see
+	// Record.Repair), or to replace an upload session that was fenced.
 	TaskRepair TaskKind = 6
-	// TaskUpload opens a detached volume until its session has reported Final.
+	// TaskUpload keeps a detached volume open until all its acknowledged writes are uploaded.
 	TaskUpload TaskKind = 7
-	// TaskCompact compacts a detached or deleted volume's backup: Acquire, RaiseFloor, Compacted.
+	// TaskCompact compacts a detached or deleted volume's backup. It calls Acquire, RaiseFloor and
+	// Compacted.
 	TaskCompact TaskKind = 8
-	// TaskDelete removes a backup's objects: BeginDelete with Automatic, EndDelete.
+	// TaskDelete removes an expired backup's objects. It calls BeginDelete and EndDelete.
 	TaskDelete TaskKind = 9
 )
 
@@ -101,14 +103,14 @@ type Fenced struct {
 type Begin struct {
 	Opening block.VolumeEpoch // at which the gateway opened the volume
 	Writer  Writer            // random; chosen for this session
-	// Follows is the pack that the session continues from, and becomes the head. It must be
-	// Followable, unless Reset is set or Record.OwesAdoption is true. It is zero if the store has
-	// no history.
+	// Follows is the pack that the session continues from, or zero if the store has no history. It
+	// becomes the head. Record.Judge must find it Followable, unless Reset is set or the record has
+	// yet to be compared with the store (Record.OwesAdoption).
 	Follows Head
 	// Above is the highest epoch among the volume's packs and manifests in the store.
 	Above block.VolumeEpoch
-	// Reset means that the session uploads the whole volume again (K39), and so may continue from a
-	// pack before the head.
+	// Reset means that the session uploads the whole volume again (K39), so it may continue from a
+	// pack older than the last one that the cluster committed as stored.
 	Reset bool
 }
 
@@ -119,26 +121,27 @@ type Report struct {
 	Session    Session
 	Head       Head
 	Highest    block.MomentNumber // the highest point number in its packs, complete or not
-	// Repaired is the Repair.UpTo of a repair that Head.Point includes, or 0.
+	// Repaired is the number of the last Damage that is repaired as of Head.Point, or 0.
 	Repaired DamageNumber
 	// Final means that the volume is closed, and that Head.Point has every acknowledged write.
 	Final bool
 }
 
-// Check is what a check has found in the store (K38). The first check in a generation adopts the
-// backup: the record accepts what the store has.
+// Check is the result of comparing a volume's stored backup with its Record (K38). At the first
+// check in a Generation, the record is updated to match whatever the store has.
 type Check struct {
-	// End is the last pack of the history that is neither Superseded, Disowned nor Foreign, or
-	// zero if the store has none.
+	// End is the last pack in the store, or zero if there is none. It ignores the packs of replaced
+	// sessions and of other writers (see Superseded, Disowned and Foreign).
 	End     Head
 	Epoch   block.VolumeEpoch  // the highest among all packs and manifests
 	Highest block.MomentNumber // the highest restore point number, if known
 	Name    string             // the volume's name in the store
-	// Snapshots are those in the store. Unknown ones are adopted.
+	// Snapshots are the snapshots in the store. Those that the Record lacks are added to it.
 	Snapshots []Snapshot
 	Lost      []block.MomentNumber // pinned points that the store lacks
 	Origins   []Origin             // restore points of other volumes that the history depends on
-	// Unreadable is why the history cannot be read. Sources are then the volumes in source/.
+	// Unreadable is why the history cannot be read. Sources then lists the volumes that this one was
+	// restored from, according to the store.
 	Unreadable string
 	Sources    []block.VolumeID
 	Content    bool     // all data was read
@@ -150,12 +153,12 @@ type Check struct {
 // Compacted is the result of compacting a backup until nothing was left to do.
 type Compacted struct {
 	Epoch block.VolumeEpoch // of the session, or from Acquire
-	// Next is the date at which there will be more to do if nothing changes. Zero means never.
+	// Next is when the backup will need compacting again if nothing changes. Zero means never.
 	Next time.Time
 	// Oldest is the epoch of the oldest restore point's LSN, or 0. Data keys that only earlier
 	// points needed are dropped (E8).
 	Oldest block.VolumeEpoch
-	// OriginFree means that no restore point needs an origin any more.
+	// OriginFree means that the backup no longer needs data from the volume it was restored from.
 	OriginFree bool
 }
 

@@ -42,7 +42,7 @@ func (p Pack) Session() Session { return Session{Epoch: p.Epoch, Writer: p.Write
 
 func (p Pack) String() string { return fmt.Sprintf("%d.%d", p.Epoch, p.Number) }
 
-// Point names one restore point of a volume (K32). LSN is 0 if an older program named it.
+// Point names one restore point of a volume (K32). LSN is 0 if an older release recorded it.
 type Point struct {
 	Number block.MomentNumber
 	Time   time.Time // as stored in the pack
@@ -87,7 +87,8 @@ type Unpinned struct {
 	At    time.Time
 }
 
-// Origin is a restore point of another volume that a volume, or its backup, still needs.
+// Origin is the restore point that a volume was restored or cloned from, and that the volume or its
+// backup still reads.
 type Origin struct {
 	Cluster block.ClusterID
 	Volume  block.VolumeID
@@ -139,13 +140,13 @@ type Deletion uint8
 const (
 	// NotDeleting is the zero Deletion.
 	NotDeleting Deletion = 0
-	// Automatic is the deletion of an expired backup. The leader begins it, and objects are removed
-	// a day later. As an argument of BeginDelete it only confirms that a deletion which has begun
-	// may now remove objects.
+	// Automatic is the deletion of an expired backup. The metadata leader begins it, and objects are
+	// removed a day later. BeginDelete with Automatic begins nothing: it only confirms that the caller
+	// may now remove the objects.
 	Automatic Deletion = 1
-	// Expired is "backup gc": the conditions of Automatic, without the wait.
+	// Expired is a deletion by "sextant backup gc": like Automatic, but without the one-day wait.
 	Expired Deletion = 2
-	// Requested is "backup delete". It removes snapshots too. Only clones block it.
+	// Requested is a deletion by "sextant backup delete". Clones block it, but snapshots do not.
 	Requested Deletion = 3
 )
 
@@ -180,8 +181,8 @@ type Record struct {
 
 	// Opened is the epoch at which the volume was last opened for writing.
 	Opened block.VolumeEpoch
-	// Legacy is the last epoch whose packs were written without a session. Only rule K9 decides
-	// whether such packs belong to the history.
+	// Legacy is the last epoch in which an older release, which has no sessions, wrote packs. Whether
+	// such packs are in the history depends only on what the store holds (K9).
 	Legacy block.VolumeEpoch
 	// Epoch is the highest epoch that was given to a session or compactor, or seen in the store.
 	// Only its holder may compact. The volume is next opened at a higher epoch.
@@ -196,12 +197,13 @@ type Record struct {
 	Fenced         bool
 	Writers        []Session // the sessions begun since the one that wrote the head
 	Head           Head
-	// Highest is the highest restore point number known to have been used, in any store. A session
-	// that does not continue the head's history must number its points above it.
+	// Highest is the highest restore point number that the volume is known to have used, in any store.
+	// A session that does not continue from Head must use higher numbers, so none is reused.
 	Highest block.MomentNumber
 	// Final means that Head.Point has every acknowledged write.
 	Final bool
-	// Unproven means that Final is unset only because the last writer was an older gateway.
+	// Unproven means that the backup may have every write, but the volume's last gateway ran a release
+	// too old to report that. Final is then unset.
 	Unproven bool
 	// Incomplete means that the store is known to lack writes, because its history ended before the
 	// recorded head.
@@ -210,15 +212,15 @@ type Record struct {
 	// Foreign is a pack beyond the head that an unknown writer stored. It stops this backup until
 	// the cluster claims the store.
 	Foreign Pack
-	// Claimed is set when the cluster claims the store, and cleared when the volume's history is
-	// this cluster's again. See Disowned.
+	// Claimed is set when the cluster takes ownership of the backup store, which may hold another
+	// cluster's packs (see Disowned). It is cleared when the volume's history is this cluster's again.
 	Claimed bool
 
 	Snapshots []Snapshot
 	Unpinned  []Unpinned // the oldest first
 	Cloned    []Cloned   // by point number
 	Origins   []Origin   // restore points of other volumes that this one pins
-	// OriginElsewhere means that the volume's origin has the address of a former store.
+	// OriginElsewhere means that the volume seeks its origin at a former backup store's address.
 	OriginElsewhere bool
 	// Restore points numbered up to Floor, or older than FloorTime, may have been dropped unless a
 	// snapshot or clone pins them (K37).
@@ -243,8 +245,8 @@ type Record struct {
 	DamageCount DamageNumber // the number of the last damage report
 }
 
-// OwesAdoption reports whether the record has yet to be compared with the present store. Until
-// then the store may have less than the head.
+// OwesAdoption reports whether the record has yet to be compared with the current backup store.
+// Until then, the store may lack packs that Head counts as stored.
 func (r *Record) OwesAdoption() bool { return r.Adopted != r.Generation }
 
 // OnlyErased reports whether the store holds only packs that arrived after their backup was
@@ -253,12 +255,12 @@ func (r *Record) OnlyErased(stored block.VolumeEpoch) bool {
 	return stored != 0 && stored <= r.Erased && r.Epoch == r.Erased
 }
 
-// Verdict says how a pack in the store relates to a record.
+// Verdict says whether a pack found in the store continues the history that a Record describes.
 type Verdict uint8
 
 // The verdicts.
 const (
-	// Behind: the pack is before the head.
+	// Behind means that the pack is older than the record's head.
 	Behind Verdict = iota + 1
 	// Followable: the pack is the head, or may become the head if an unbroken chain of packs links
 	// it to the head.

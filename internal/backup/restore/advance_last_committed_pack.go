@@ -22,8 +22,8 @@ const maxAdvanceAttempts = 5
 
 func (c *Client) records() *client.Client { return client.New(c.Meta) }
 
-// clusterState returns the state of the cluster's backup. Active is false unless the cluster keeps
-// backup records, and the client's store is the one they describe.
+// clusterState returns the state of the cluster's backup. The result's Active field is false unless
+// the cluster keeps backup records and c.Store is its backup store.
 func (c *Client) clusterState(ctx context.Context) (record.Cluster, error) {
 	if c.Meta == nil {
 		return record.Cluster{}, nil
@@ -35,14 +35,14 @@ func (c *Client) clusterState(ctx context.Context) (record.Cluster, error) {
 	return cluster, nil
 }
 
-// tracked is a backup's record, with the cluster's state at the same time.
+// tracked is a volume's backup record, with the cluster-wide backup state that was read with it.
 type tracked struct {
 	record.Record
 	cluster record.Cluster
 }
 
-// recordOf returns the record of a backup. It returns nil without a cluster, below record.Level,
-// and for another store or another cluster's backup.
+// recordOf returns the metadata service's record of a backup. It returns nil if c has no cluster,
+// the cluster is too old to keep records, or the store or the backup is not this cluster's.
 func (c *Client) recordOf(ctx context.Context, at view.Volume) (*tracked, error) {
 	if c.Meta == nil {
 		return nil, nil
@@ -77,7 +77,7 @@ func (r *tracked) stopped() error {
 	return storeowner.OwnershipError(r.cluster)
 }
 
-// headIn returns the head's restore point, if the history has it.
+// headIn returns the last restore point that the cluster committed as stored, if h has it.
 func (r *tracked) headIn(h *view.History) (pack.Moment, bool) {
 	p := r.Head.Point
 	m, err := h.Resolve(p.Number, p.Time, p.LSN)
@@ -95,9 +95,9 @@ func lastPack(s view.State) pack.Name {
 	return pack.Name{}
 }
 
-// checkOwn compares a restore point that was found by time with the cluster's record (K32). If
-// another cluster wrote the point, it returns this cluster's last committed point instead. atEnd
-// says that the requested time is later than the stored history.
+// checkOwn checks that this cluster wrote p, a restore point that was found by time (K32). If
+// another cluster wrote it, checkOwn returns this cluster's last committed point instead. atEnd
+// means that the requested time is after the last stored point.
 func (c *Client) checkOwn(ctx context.Context, p Point, atEnd bool) (Point, error) {
 	before, err := c.recordOf(ctx, p.At)
 	if err != nil || before == nil || before.OwesAdoption() {
@@ -166,7 +166,8 @@ func (c *Client) commit(ctx context.Context, p Point) (*tracked, error) {
 	return r, err
 }
 
-// advance makes one attempt to advance the head to p. It neither opens the volume nor needs its key.
+// advance makes one attempt to commit, in the metadata service, that the backup is stored up to p.
+// It neither opens the volume nor needs its key.
 func (c *Client) advance(ctx context.Context, p Point) (record.Record, error) {
 	r, err := c.records().Sync(ctx, p.At.ID)
 	if err != nil || p.Moment.Number <= r.Head.Point.Number {

@@ -16,7 +16,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// storedCatalog is a cluster's catalog (K34).
+// storedCatalog is a cluster's list of volumes, as read from the backup store (K34).
 type storedCatalog struct {
 	*catalog.Catalog // nil if there is no readable one
 	entries          map[block.VolumeID]*catalog.Entry
@@ -125,7 +125,8 @@ func (c *Client) inCatalog(ctx context.Context, name string) (b Backup, found bo
 	return Backup{At: at, Name: name, Deleted: c.Meta != nil, current: true}, true, nil
 }
 
-// withoutSuperseded drops the volumes that once had a name, if their cluster has given it to another.
+// withoutSuperseded filters backups of one name. If a cluster has a volume that has the name now,
+// it drops that cluster's earlier volumes of the name.
 func withoutSuperseded(named []Summary) []Summary {
 	inUse := map[block.ClusterID]bool{}
 	for _, s := range named {
@@ -170,7 +171,7 @@ func (c *Client) catalogEntry(ctx context.Context, b Backup) (*catalog.Entry, er
 	return listed.entries[b.At.ID], nil
 }
 
-// headError returns lacksCatalogHead as an error of kind Corrupt, or nil.
+// headError returns a Corrupt error if the backup lacks the catalog's newest restore point.
 func headError(entry *catalog.Entry, p Point) error {
 	lacks, err := lacksCatalogHead(entry, p)
 	if err != nil || lacks == "" {

@@ -61,7 +61,7 @@ type Client struct {
 	WhileOpen func(ctx context.Context, v metadata.Volume, f func() error) error
 	// Fill copies all data of the restore point that a volume was made from into the volume.
 	Fill func(ctx context.Context, v metadata.Volume, from *view.View) error
-	// NoTimeFlag makes messages suggest VOLUME@TIME instead of --time.
+	// NoTimeFlag means that the command has no --time flag, so messages suggest VOLUME@TIME.
 	NoTimeFlag bool
 }
 

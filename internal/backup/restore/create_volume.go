@@ -21,7 +21,6 @@ import (
 // threeCopies is the quorum for a cluster that is too small for the default.
 var threeCopies = metadata.Quorum{Copies: 3, Write: 2, Read: 2}
 
-// creation creates one volume from a restore point.
 type creation struct {
 	*Client
 	from    Point
@@ -30,7 +29,7 @@ type creation struct {
 	name    string // the name that the user sees; in a rollback spec.Name is temporary
 	cluster block.ClusterID
 	own     bool // the store is the cluster's
-	// quorumKnown: spec.Quorum is the source's, not a default. quorumGiven: the user chose it.
+	// quorumKnown is set if spec.Quorum is the source volume's, and quorumGiven if the user chose it.
 	quorumKnown, quorumGiven bool
 }
 
@@ -129,9 +128,9 @@ func (c *Client) prepare(ctx context.Context, p Point, name string, replaced met
 	return cr, nil
 }
 
-// specFor returns the settings for a volume that is created from a restore point with the given data.
-// The quorum is zero if the source's is unknown. The volume gets the key holders of replaced, if that
-// is encrypted.
+// specFor returns the settings for a volume that is created from a restore point. The quorum is
+// zero if the source volume's is unknown. replaced is the volume that the new one replaces in a
+// rollback. If it is encrypted, the new volume gets its key holders.
 func (c *Client) specFor(ctx context.Context, name string, from Backup, at pack.Moment, data *view.View,
 	replaced metadata.Volume) (metadata.VolumeSpec, error) {
 	o := &metadata.Origin{Store: from.At.Store.String(), Cluster: from.At.Cluster, Volume: from.At.ID, Name: from.Name, Moment: at.Number, Time: at.Time}
@@ -163,8 +162,8 @@ func (c *Client) specFor(ctx context.Context, name string, from Backup, at pack.
 	return spec, err
 }
 
-// createVolume creates the volume. It falls back from six copies to three only if the source's
-// number is unknown, or if the cluster is too small for six even with all its nodes.
+// createVolume creates the volume. If six copies cannot be placed, it falls back to three, but only
+// if the source volume's copy count is unknown, or the cluster is too small even with all nodes up.
 func (cr *creation) createVolume(ctx context.Context) (metadata.Volume, error) {
 	v, err := cr.Meta.CreateVolume(ctx, cr.spec)
 	if !errors.Is(err, block.Unavailable) || ctx.Err() != nil || cr.quorumGiven || cr.spec.Quorum != metadata.DefaultQuorum {
@@ -198,7 +197,8 @@ func holdsSixCopies(nodes []metadata.Node) bool {
 	return copies >= metadata.DefaultQuorum.Copies
 }
 
-// finishLazy completes a volume that is usable at once, and whose restore point is now pinned.
+// finishLazy completes the creation of a volume that reads from the backup on demand. Its restore
+// point is already pinned against expiry.
 func (cr *creation) finishLazy(ctx context.Context, v metadata.Volume, copyAll bool) (metadata.Volume, error) {
 	// The point may have expired, or been dropped by a takeover, before it was pinned (K32).
 	if _, err := cr.reresolve(ctx, cr.from); err != nil {
@@ -244,9 +244,9 @@ func (cr *creation) copyFirst(ctx context.Context) (metadata.Volume, error) {
 	return renamed, nil
 }
 
-// filledVolume returns a volume that has the temporary name and all its data. It reuses a complete
-// one that a killed command has left: a gateway finishes such a copy in order to back the volume
-// up.
+// filledVolume returns the restored volume, with all its data but still under its temporary name.
+// It reuses one that a killed command left behind, if that has all its data: a gateway finishes
+// such a restore in order to back the volume up.
 func (cr *creation) filledVolume(ctx context.Context) (metadata.Volume, error) {
 	v, err := cr.Meta.Volume(ctx, cr.spec.Name)
 	switch {
@@ -350,7 +350,7 @@ func (cr *creation) storeFirstPoint(ctx context.Context, v metadata.Volume) erro
 	if err := objstore.Ensure(ctx, cr.Store, info.Name.Key(info.Cluster, info.Volume, pack.Log), object); err != nil || r == nil {
 		return err
 	}
-	// This fails if a gateway has opened the volume already. Its session then commits the head.
+	// Advance fails if a gateway has already opened the volume. That gateway then commits the head.
 	_, _ = cr.records().Advance(ctx, r.Record, record.Head{Pack: client.PackOf(info.Name), Point: client.PointOf(info.Moments[0])})
 	return nil
 }

@@ -108,8 +108,8 @@ func (c *Client) readDependencies(ctx context.Context, cluster block.ClusterID) 
 		return nil
 	})
 	if err != nil {
-		// The error must not be Failures, which would mean that the command continued with other
-		// volumes.
+		// Flatten the error: the type Failures would tell the caller that the command continued with the
+		// other volumes.
 		return nil, block.Errorf(block.KindOf(err), "nothing was deleted, because it is unknown which backups need others: %s", err.Error())
 	}
 	u := &dependencies{children: map[block.VolumeID][]Backup{}, origins: map[block.VolumeID][]block.VolumeID{}}
@@ -144,7 +144,6 @@ func (c *Client) originsOf(ctx context.Context, b *Backup) (origins []block.Volu
 	return append(origins, sources...), err
 }
 
-// remove notes that a backup was deleted.
 func (u *dependencies) remove(id block.VolumeID) {
 	for _, o := range u.origins[id] {
 		u.children[o] = slices.DeleteFunc(u.children[o], func(b Backup) bool { return b.At.ID == id })
@@ -226,8 +225,8 @@ func (c *Client) releaseOrigins(ctx context.Context, b Backup, origins []block.V
 	return nil
 }
 
-// DeleteCluster deletes all backups of another cluster, such as those that a drill has left. It keeps
-// those that a volume or a remaining backup needs. The error may be Failures.
+// DeleteCluster deletes all backups of another cluster, such as a test cluster, except those that a
+// volume or a remaining backup needs. If only some deletions fail, the error has type Failures.
 func (c *Client) DeleteCluster(ctx context.Context, cluster block.ClusterID) ([]Deleted, error) {
 	info, err := c.Meta.ClusterInfo(ctx)
 	if err != nil {

@@ -59,8 +59,9 @@ func (c *Client) encryptedPredecessors(ctx context.Context, v metadata.Volume) (
 	return all, err
 }
 
-// AddHolderToPredecessors lets h open the backups of the deleted volumes that v has replaced (E8). It
-// warns about each one that it cannot change. A clone's source is no predecessor, and is left alone.
+// AddHolderToPredecessors lets key holder h decrypt the backups of the deleted volumes that v has
+// replaced, as in a rollback (E8). It warns about each that it cannot change. It leaves a clone's
+// source alone.
 func (c *Client) AddHolderToPredecessors(ctx context.Context, v metadata.Volume, h holder.Holder, clusterLost bool) error {
 	all, err := c.encryptedPredecessors(ctx, v)
 	for _, e := range all {
@@ -115,7 +116,8 @@ func (c *Client) addHolder(ctx context.Context, e encryptedBackup, h holder.Hold
 	return v, catalog.PutKeys(ctx, e.At, v.Keys)
 }
 
-// mayChangeKeys refuses if a cluster may still publish keys of the volume, which would compete with the new ones.
+// mayChangeKeys returns an error if a cluster may still write the volume's keys to the backup
+// store, where they would compete with the keys that the caller is about to write.
 func (c *Client) mayChangeKeys(ctx context.Context, e encryptedBackup, clusterLost bool) error {
 	own, err := c.ownCluster(ctx)
 	switch {
@@ -143,8 +145,8 @@ func (c *Client) WarnAboutPredecessorKeys(ctx context.Context, v metadata.Volume
 		holds := func(h metadata.KeyHolder) bool {
 			return slices.ContainsFunc(e.volume.Keys.Holders, func(x metadata.KeyHolder) bool { return x.Name == h.Name })
 		}
-		// Holders are compared by name. All passphrases have the same name, so they prove no shared
-		// holder.
+		// shared is set if the backup has one of v's remaining key holders. Holders are compared by name,
+		// so passphrases, which all have the same name, are left out.
 		switch shared := slices.ContainsFunc(v.Keys.Holders, func(h metadata.KeyHolder) bool { return h.Name != "passphrase" && holds(h) }); {
 		case !holds(removed):
 		case shared:

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// exportGroups is how many groups Image.Write reads concurrently.
+	// exportGroups is how many protection groups Image.Write reads concurrently.
 	exportGroups = 4
 	// streamStep is how much Image.Stream reads at a time.
 	streamStep = 16 * block.MiB
@@ -26,7 +26,7 @@ const (
 // Image is the content of a volume at a restore point. Call Write or Stream once.
 type Image struct {
 	Point
-	// Data is how many of its bytes the store has. The others are zeroes.
+	// Data is how many of the image's bytes the backup store holds. The rest are zeroes.
 	Data block.ByteCount
 
 	client    *Client
@@ -58,9 +58,9 @@ func (c *Client) Image(ctx context.Context, ref Ref) (*Image, error) {
 	return im, err
 }
 
-// readGroup calls read with a view that fails at anything unreadable. After such a failure it calls
-// read again, with a view that records the unreadable ranges instead. If a pack was missing, it
-// first reloads the history (K14).
+// readGroup calls read with a view of the restore point. If some data is unreadable, it calls read
+// again with a view that records such ranges instead of failing. If a pack was missing, it first
+// reloads the history, because a compaction may have replaced the pack (K14).
 func (im *Image) readGroup(ctx context.Context, read func(v *view.View, noteGaps bool) error) error {
 	v := im.view.Load()
 	err := read(v, false)

@@ -30,9 +30,9 @@ type Backup struct {
 	description   *description  // nil until it is read, and if the cluster has the volume
 }
 
-// Degraded returns an error if an older manifest, catalog or record was used (K40), or if the
-// history lacks the newest restore point that the catalog lists. A command that used the backup
-// does its work, and then fails with that error.
+// Degraded returns an error if the backup's newest metadata was unreadable and an older version was
+// used (K40), or if the history lacks the newest restore point that the catalog lists. A command
+// that used the backup still does its work, and then fails with this error.
 func (b Backup) Degraded() (err error) {
 	if b.History != nil {
 		err = fallbackError(b.History.Fallback())
@@ -169,7 +169,7 @@ func (c *Client) locateID(ctx context.Context, id block.VolumeID) (Backup, error
 	return Backup{}, block.Errorf(block.NotFound, "%s has no volume %v. To see what it has, run: sextant backup list", c.Store, id)
 }
 
-// withCurrentName names a backup as the cluster does, or else as its record does.
+// withCurrentName sets b.Name from the cluster, or else from the volume's record in the store.
 func (c *Client) withCurrentName(ctx context.Context, b Backup) (Backup, error) {
 	v, known, err := c.clusterVolume(ctx, b.At.ID)
 	if known {

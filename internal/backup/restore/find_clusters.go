@@ -81,10 +81,10 @@ func (c *Client) volumesOf(ctx context.Context, cluster block.ClusterID, listed 
 	return locations, nil
 }
 
-// chooseCluster surveys the cluster with the ID want, or else the store's only one. If any cluster
-// has stored data, those without data, such as the new one, are ignored. If lost is set and there
-// are several, the cluster that the command runs in is ignored too, because it has data as soon as
-// one volume is restored.
+// chooseCluster picks the cluster to restore from the backup store: the one with the ID want, or
+// else the only one. Clusters without data are ignored if any has data. If lost (--cluster-lost) is
+// set and there are several, the cluster that the command runs in is ignored too, because it has
+// data as soon as one volume is restored.
 func (c *Client) chooseCluster(ctx context.Context, want string, lost bool) (*survey, error) {
 	clusters, err := c.clusters(ctx)
 	if err != nil {

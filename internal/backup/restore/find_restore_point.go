@@ -24,7 +24,7 @@ type Ref struct {
 	// Snapshot is tried first. If there is none of that name, Time is used, if set.
 	Snapshot string
 	Time     time.Time
-	// Now says that Time is when the command began, and means the newest point.
+	// Now means that the user wants the newest restore point. Time is then when the command began.
 	Now bool
 	// Point is the number of a restore point, or 0. It excludes Snapshot and Time.
 	Point pack.MomentNumber
@@ -187,9 +187,9 @@ func (c *Client) lookup(ctx context.Context, b Backup, at time.Time) (pack.Momen
 		timeparse.Format(at), len(all), b.Name, abridged(choices, "\n  "))
 }
 
-// matching is History.Matching, but also notices a clock that was set back after the last restore
-// point. If all points after the match lie in the future, the last point may have been current at
-// that time too.
+// matching returns the restore points that may have been current at a time. Unlike
+// History.Matching, it allows for a clock that was set back after the last point: if all points
+// after the match are dated in the future, it adds the last one.
 func (c *Client) matching(ctx context.Context, h *view.History, at time.Time) ([]pack.Moment, error) {
 	all, err := h.Matching(at)
 	if err != nil || len(all) == 0 {
@@ -227,8 +227,9 @@ func (c *Client) beforeHistory(ctx context.Context, b Backup, at time.Time) erro
 	return err
 }
 
-// preferSameName makes an earlierError suggest the volume that had the name at the requested time.
-// After several rollbacks, the present volume need not descend from that one.
+// preferSameName changes which volume an earlierError suggests restoring, to the one that had the
+// name at the requested time. After several rollbacks, that need not be an ancestor of the present
+// one.
 func (c *Client) preferSameName(ctx context.Context, err error, name string) error {
 	var e *earlierError
 	if !errors.As(err, &e) || !e.volume.wasCalled(name) {
@@ -256,7 +257,8 @@ func (e *earlierError) Error() string {
 
 func (e *earlierError) Unwrap() error { return e.cause }
 
-// forRollback replaces the advice of an earlierError, which would roll back the earlier volume.
+// forRollback rewords an earlierError for the rollback command. The usual advice, to name the
+// earlier volume instead, would roll back the wrong volume.
 func forRollback(err error) error {
 	var e *earlierError
 	if !errors.As(err, &e) {
@@ -267,8 +269,9 @@ func forRollback(err error) error {
 		e.cause, e.volume.At.ID, e.time.UTC().Format(time.RFC3339Nano))
 }
 
-// checkGap examines what lies between p and the next point. It fails if the store has lost the state
-// at the requested time. It notifies the user if p is much older, or if another cluster wrote there (K39).
+// checkGap examines the time between restore point p and the next. It fails if the store has lost
+// the state at time at. It notifies the user if p is much older, or if another cluster wrote next
+// (K39).
 func (c *Client) checkGap(p Point, at time.Time) error {
 	if p.History.LostAfter(p.Moment, at) {
 		return block.Errorf(block.Corrupt, "the backup of volume %s has lost the writes between %s and its next restore point. "+
@@ -337,8 +340,8 @@ func (c *Client) reresolve(ctx context.Context, p Point) (Point, error) {
 	return c.exactOwn(ctx, b, p.Moment.Number, p.Moment.Time, p.Moment.LSN)
 }
 
-// exactPinned is like exactOwn, but also finds a point that was cut off from the history. It is only
-// for snapshots, because compaction keeps such a point only if it was pinned before (K32).
+// exactPinned finds a snapshot's restore point, even if the history no longer leads to it. It is
+// only for snapshots, because compaction keeps such a point only if it was pinned beforehand (K32).
 func (c *Client) exactPinned(ctx context.Context, b Backup, pin pack.Moment) (Point, error) {
 	p, missing := c.exactOwn(ctx, b, pin.Number, pin.Time, pin.LSN)
 	if !view.Unreadable(missing) {
@@ -352,9 +355,9 @@ func (c *Client) exactPinned(ctx context.Context, b Backup, pin pack.Moment) (Po
 	return Point{Backup: b, Moment: m, cutOff: true}, err
 }
 
-// exactOwn is like exact, but also finds a restore point that is hidden by packs from a copy of the
-// cluster. A copy can upload before the ownership tokens reveal it, and readers may then follow its
-// packs until this cluster claims the store (K32).
+// exactOwn is like exact, but if the restore point is not found, it retries without the packs that
+// a copy of this cluster wrote. A copy can upload before it is detected, and its packs may hide
+// this cluster's until this cluster claims the store (K32).
 func (c *Client) exactOwn(ctx context.Context, b Backup, n pack.MomentNumber, at time.Time, lsn block.LSN) (Point, error) {
 	p, missing := c.exact(b, n, at, lsn)
 	if !errors.Is(missing, block.NotFound) || at.IsZero() { // a number alone does not identify a point

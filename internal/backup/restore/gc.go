@@ -34,7 +34,7 @@ type Expiry struct {
 
 // GC reports what has expired in the cluster's backups. Unless dryRun is set, it also compacts the
 // backups of detached volumes, and deletes the expired backups of deleted volumes. A zero policy
-// means the default. The error may be Failures.
+// means the default. If only some volumes fail, the error has type Failures.
 func (c *Client) GC(ctx context.Context, policy retention.Policy, dryRun bool) ([]Expiry, error) {
 	info, err := c.Meta.ClusterInfo(ctx)
 	if err != nil {
@@ -98,7 +98,7 @@ func (c *Client) GC(ctx context.Context, policy retention.Policy, dryRun bool) (
 	return all, nil
 }
 
-// expire runs a compaction that is due, and updates a. It leaves an attached volume to its gateway.
+// expire compacts b if that is due, and updates *a. An attached volume is left to its gateway.
 func (c *Client) expire(ctx context.Context, b Backup, a *Expiry, policy retention.Policy, dryRun bool) error {
 	if dryRun || !a.due {
 		return nil

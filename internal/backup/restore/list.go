@@ -23,7 +23,7 @@ type Summary struct {
 	Size        block.ByteCount
 	First, Last time.Time // of its restore points
 	Points      int
-	// Lost is an object that is missing or damaged, and ends the history. Its Err is nil if there is none.
+	// Lost is a missing or damaged object that cuts the history short. Lost.Err is nil if none does.
 	Lost view.Fault
 	// Err is why the backup could not be read, or was read from an older manifest.
 	Err error
@@ -31,7 +31,7 @@ type Summary struct {
 	packName string // the name in the newest pack
 }
 
-// List describes all backups in the store, sorted by name. The error may be Failures.
+// List describes all backups in the store, by name. If only some fail, the error has type Failures.
 func (c *Client) List(ctx context.Context) ([]Summary, error) {
 	volumes, err := c.volumes(ctx)
 	if err != nil {
@@ -96,7 +96,6 @@ func describe(name string, id block.VolumeID) string {
 	return fmt.Sprintf("%s (%v)", name, id)
 }
 
-// abridged joins the first few items.
 func abridged(items []string, separator string) string {
 	if len(items) > maxListed {
 		items = append(items[:maxListed:maxListed], fmt.Sprintf("and %d more", len(items)-maxListed))

@@ -17,7 +17,7 @@ import (
 type Options struct {
 	CopyAll     bool // return only when the volume has all its data
 	ClusterLost bool // the source's cluster is permanently lost, and deletes nothing (K24)
-	// Quorum replaces the source's, unless it is zero.
+	// Quorum sets the new volume's copy count and quorums. Zero means those of the source volume.
 	Quorum metadata.Quorum
 	// Edit may change the new volume's settings. It may be nil.
 	Edit func(*metadata.VolumeSpec)

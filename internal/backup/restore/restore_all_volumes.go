@@ -37,7 +37,7 @@ type ClusterOptions struct {
 	Options
 	Cluster string    // its ID; needed if the store has several
 	Time    time.Time // zero: each volume's newest restore point
-	// Now says that Time had not passed when the command began, and means the newest restore points.
+	// Now means to use the newest restore points, because Time had not passed when the command began.
 	Now         bool
 	SkipDeleted bool
 	Settings    bool // also apply the cluster's settings
@@ -87,7 +87,6 @@ func summarize(results []ClusterVolume) error {
 	return errors.Join(errs...)
 }
 
-// clusterRestore restores the volumes of a cluster, one after the other.
 type clusterRestore struct {
 	*Client
 	o        ClusterOptions
@@ -117,7 +116,8 @@ func (r *clusterRestore) assignNames(ctx context.Context) error {
 	return nil
 }
 
-// restoreSettings applies the catalog's cluster settings, or names those that differ.
+// restoreSettings applies the cluster settings in the backup or, without --settings, prints those
+// that differ from the current ones.
 func (r *clusterRestore) restoreSettings(ctx context.Context) error {
 	stored := r.survey.catalog.Catalog
 	if stored == nil {
@@ -157,7 +157,6 @@ func (r *clusterRestore) restoreSettings(ctx context.Context) error {
 	return nil
 }
 
-// restore restores one volume, and reports the result.
 func (r *clusterRestore) restore(ctx context.Context, v *catalog.Volume) ClusterVolume {
 	j := ClusterVolume{Volume: v.Name, Source: v.ID.String(), Skipped: r.whySkip(v)}
 	var restored metadata.Volume
@@ -218,7 +217,7 @@ func (r *clusterRestore) report(v *catalog.Volume, restored metadata.Volume, j *
 	}
 }
 
-// recreate creates a volume, unless it sets j.There or j.Skipped.
+// recreate restores volume v, unless it is skipped or already restored, which it notes in j.
 func (r *clusterRestore) recreate(ctx context.Context, v *catalog.Volume, j *ClusterVolume) (restored metadata.Volume, err error) {
 	p, err := r.point(ctx, v, j)
 	if err != nil || j.Skipped != "" {
@@ -267,9 +266,9 @@ func (r *clusterRestore) recreate(ctx context.Context, v *catalog.Volume, j *Clu
 	return restored, err
 }
 
-// checkRestored warns of what is left to do for a volume that an earlier run has restored. That run may
-// have been killed before it applied all settings. But the operator may also have changed them since,
-// so this changes nothing. d may be nil.
+// checkRestored warns about settings missing from a volume that an earlier run of the command
+// restored. That run may have been killed before it applied them. But the operator may also have
+// changed them since, so checkRestored changes nothing. d may be nil.
 func (r *clusterRestore) checkRestored(v *catalog.Volume, existing *metadata.Volume, d *description, j *ClusterVolume) {
 	var flags string
 	if d != nil && d.record != nil && existing.Limits == (metadata.Limits{}) {
@@ -305,8 +304,8 @@ func (r *clusterRestore) freeName(v *catalog.Volume, p Point) string {
 	return untilName(v.Name, until)
 }
 
-// point finds the restore point to use for v, and notes in j what the store has lost after it. For
-// an empty volume, the Point's Moment is zero.
+// point finds the restore point to use for v, and describes in j.Lost any later writes that the
+// store has lost. For an empty volume, the result's Moment is zero.
 func (r *clusterRestore) point(ctx context.Context, v *catalog.Volume, j *ClusterVolume) (Point, error) {
 	b := Backup{At: view.Volume{Store: r.Store, Cluster: r.survey.cluster, ID: v.ID}, Name: v.Name, stored: &storedVolume{*v, r.survey.recordErrs[v.ID]}}
 	b, err := r.Open(ctx, b)
@@ -354,8 +353,8 @@ func (r *clusterRestore) beforeLoss(ctx context.Context, b Backup) (p Point, los
 	return p, lost
 }
 
-// withoutData handles a volume that has no restore point. If it neither fails nor sets j.Skipped,
-// the volume is restored empty.
+// withoutData decides what to do with a volume that has no restore point: fail, skip it (by setting
+// j.Skipped), or else restore it as an empty volume.
 func (r *clusterRestore) withoutData(v *catalog.Volume, j *ClusterVolume) error {
 	switch s := v.Summary(); {
 	case s.Excluded:

@@ -23,7 +23,7 @@ const (
 	detachTimeout = 4 * time.Second
 )
 
-// untilPrefix begins the names of volumes that had a name before they were replaced.
+// untilPrefix returns "NAME-until-", which begins the new name of a volume replaced by a rollback.
 func untilPrefix(name string) string {
 	const until = "-until-"
 	return name[:min(len(name), maxNameLength-len(until)-len(untilLayout))] + until
@@ -69,7 +69,8 @@ func (c *Client) Rollback(ctx context.Context, ref Ref, o Options) (RolledBack, 
 		err = block.Errorf(block.NotFound, "volume %s was deleted during the rollback", v.Name)
 	}
 	if err == nil && restored.Keys != nil && !sameHolders(v.Keys, now.Keys) {
-		// The new volume's key is wrapped for the previous holders, and may be in the store that way (E8).
+		// The new volume's key was wrapped for the old set of key holders, and may already be in the
+		// backup store in that form (E8).
 		err = block.Errorf(block.Stale, "the keys of volume %s were changed during the rollback; run the command again", now.Name)
 	}
 	if err == nil {
@@ -119,8 +120,8 @@ func (c *Client) whenDetached(ctx context.Context, name string, request func() e
 	}
 }
 
-// copySettings gives v the limits, the backup setting and the client list of the volume that it replaces.
-// v has its source's list, which is outdated if the source is an earlier volume of that name (C12).
+// copySettings gives v the limits, backup setting and access list of the volume that it replaces. v
+// starts with its source's access list, which is outdated if the source is an earlier volume (C12).
 func (c *Client) copySettings(ctx context.Context, v, replaced metadata.Volume) (err error) {
 	id := v.ID.String()
 	if l := replaced.Limits; l != v.Limits {

@@ -191,8 +191,8 @@ func (c *Client) noSnapshot(ctx context.Context, b Backup, nameOrID, name string
 	return block.Errorf(block.NotFound, "%s", text)
 }
 
-// Snapshots lists the snapshots of a volume and of the volumes that it replaced under the same
-// name, or of all volumes if nameOrID is empty. The error may be Failures.
+// Snapshots lists the snapshots of a volume and of those that it replaced under the same name, or
+// of all volumes if nameOrID is empty. If only some volumes fail, the error has type Failures.
 func (c *Client) Snapshots(ctx context.Context, nameOrID string) ([]Snapshot, error) {
 	volumes, err := c.snapshotOwners(ctx, nameOrID)
 	if err != nil {
@@ -260,8 +260,8 @@ func (c *Client) DeleteSnapshot(ctx context.Context, nameOrID, name string) (Sna
 	}
 	of, n, err := c.findSnapshot(ctx, b, nameOrID, name)
 	if errors.Is(err, block.NotFound) {
-		// An interrupted command may have left a pin, which is invisible below cluster version
-		// record.Level.
+		// An interrupted command may have left the snapshot's pin in the metadata service. Below cluster
+		// version record.Level such a pin cannot be seen, so delete it anyway.
 		if err := c.unpin(ctx, b, name); err != nil {
 			return Snapshot{}, err
 		}

@@ -58,12 +58,12 @@ func (u Unlocker) history(ctx context.Context, of Backup) view.Unlock {
 	}
 }
 
-// inheritKeys creates the keys of a volume that is restored from source, if that is encrypted. stored are the
-// source's keys in the store, which may include data keys that the source has dropped. gone says that the
-// cluster no longer has the source.
+// inheritKeys creates the keys of a volume that is restored from source, if that is encrypted.
+// stored holds the source's keys from the backup store, which may include data keys that the source
+// has since dropped. gone means that the cluster no longer has the source.
 //
-// The holders are the source's, or those of replaced if that is encrypted. A predecessor's holders are
-// outdated, and may include removed ones (E8).
+// The new volume gets the source's key holders. In a rollback of an encrypted volume, it gets those
+// of replaced instead, because an earlier volume may still have holders that were removed (E8).
 func (c *Client) inheritKeys(ctx context.Context, spec *metadata.VolumeSpec, source *metadata.Volume, stored *metadata.Keys, gone bool,
 	replaced metadata.Volume) error {
 	if source.Keys == nil {

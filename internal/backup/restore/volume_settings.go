@@ -13,13 +13,13 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// description has the settings of a volume that the cluster does not have (K34).
+// description holds the settings to restore for a volume that the cluster no longer has (K34).
 type description struct {
 	record *catalog.Record // nil if the settings are unknown
 	access *metadata.Access
 	keys   *metadata.Keys // nil if only the packs have them, or the volume is not encrypted
-	// outdated is set if the newest settings in the store cannot be read, and says why. access then
-	// admits no client (K40).
+	// outdated says why the volume's newest settings in the store cannot be read, if so. The access
+	// list is then empty, because an older one might admit a client that was since removed (K40).
 	outdated error
 }
 
@@ -86,7 +86,8 @@ func readRecord(ctx context.Context, at view.Volume) (*catalog.Record, error) {
 	return r, err
 }
 
-// describeStored reads the access list and the keys, and checks them and the record for loss.
+// describeStored reads a volume's access list and keys from the backup store. It marks the result
+// outdated if the newest version of either, or of the volume's record, is lost.
 func describeStored(ctx context.Context, at view.Volume, v *storedVolume) (*description, error) {
 	if v.recordErr != nil && !errors.Is(v.recordErr, block.Corrupt) {
 		return nil, v.recordErr
@@ -161,7 +162,8 @@ func newerKeys(a, b *metadata.Keys) *metadata.Keys {
 	return b
 }
 
-// outdatedError returns the error with which a restore from outdated settings ends, or nil.
+// outdatedError returns the error to report after a restore that had to use outdated settings, or
+// nil.
 func (d *description) outdatedError() error {
 	if d == nil || d.outdated == nil {
 		return nil

@@ -7,8 +7,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Thresholds that trigger a compaction. They bound a lookup to about 256 + 16 × 5 tables, whatever
-// the size and age of the volume.
+// Thresholds that trigger a compaction. They bound the search for a block to the block tables of
+// about 256 log packs and 16 × 5 compacted runs, whatever the size and age of the volume.
 const (
 	logPacks     = 256
 	logBytes     = 1 * block.GiB
@@ -57,7 +57,7 @@ func Next(runs []pack.Merged, log []block.ByteCount, limit block.ByteCount) Plan
 	return Plan{}
 }
 
-// points counts the restore points of the runs that have a summary.
+// points counts the restore points in runs, skipping any run that does not record its count.
 func points(runs []pack.Merged) (n int) {
 	for _, r := range runs {
 		if r.Points != nil {

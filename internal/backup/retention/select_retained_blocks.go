@@ -13,12 +13,13 @@ import (
 type Filter struct {
 	// Kept lists the retained restore points in ascending order.
 	Kept []pack.MomentNumber
-	// Bottom is set if no older data lies beneath the inputs of the compaction.
+	// Bottom is set if the compaction's inputs have no older data beneath them, as at an LSM tree's
+	// lowest level.
 	Bottom bool
 }
 
-// Piece is a range of consecutive blocks that is kept from one pack.Run, an extent in a block
-// table.
+// Piece is a range of consecutive blocks that a compaction keeps from one extent (a pack.Run) of an
+// input pack's block table.
 type Piece struct {
 	Source int // index of the table
 	Run    int // index of the run in that table
@@ -37,9 +38,9 @@ type entry struct {
 
 func (e entry) end() block.Index { return e.Block + block.Index(e.Count) }
 
-// Sift passes the retained pieces of a group to visit, one window at a time. They are sorted by
-// block and then by restore point, newest first. The newest version of each block is always kept,
-// because future restore points see it. A table may be nil.
+// Sift passes to visit the block ranges of one group that a compaction must keep, a batch at a
+// time, sorted by block and then by restore point, newest first. The newest version of each block
+// is always kept, because future restore points need it. A table may be nil.
 func (f *Filter) Sift(tables []*pack.Table, visit func([]Piece) error) error {
 	var waiting []entry
 	for i, t := range tables {
@@ -118,7 +119,6 @@ func (f *Filter) filterWindow(live []entry, from, to block.Index) []Piece {
 	return all
 }
 
-// add appends *p to all unless it is empty, and resets its count.
 func add(all []Piece, p *Piece) []Piece {
 	if p.Count > 0 {
 		all = append(all, *p)
@@ -127,7 +127,8 @@ func add(all []Piece, p *Piece) []Piece {
 	return all
 }
 
-// dropZeroes drops the zeroed ranges that hide no older data. pieces must be ordered newest first.
+// dropZeroes drops the zeroed ranges that overwrite no older retained data, as an LSM tree drops
+// tombstones. pieces must be ordered newest first.
 func dropZeroes(pieces []Piece, live []entry, from block.Index) []Piece {
 	type run struct{ source, run int }
 	runs := map[run]*pack.Run{}

@@ -24,7 +24,7 @@ import (
 const (
 	// root is the directory of the store that checks write to.
 	root = "check"
-	// smallSize is the size of a pack when little is written.
+	// smallSize is the size of a test object, like that of a pack from a lightly written volume.
 	smallSize = 256 * block.KiB
 	// largeSize exceeds the 16 MiB that some servers allow for one chunk.
 	largeSize = 17 * block.MiB
@@ -44,7 +44,6 @@ type Result struct {
 	Warnings []string
 }
 
-// checker holds the state of one check.
 type checker struct {
 	store   objstore.Store
 	clock   clock.Clock
@@ -123,7 +122,7 @@ func (c *checker) required(ctx context.Context) error {
 	return failure("correctly list", c.list(ctx))
 }
 
-// write stores objects in an order that is neither that of their keys nor its reverse.
+// write stores the test objects out of key order, so that an unsorted listing will be noticed.
 func (c *checker) write(ctx context.Context) error {
 	for i, name := range []string{"a/4", "a/6", "b/2", "a/2"} {
 		o := objstore.Object{Key: c.key(name), Size: block.ByteCount(i)}

@@ -18,10 +18,10 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// relistEvery is the pause between two listings that wait for a token.
+// relistEvery is the pause between listings while waiting for an ownership token to appear.
 const relistEvery = 5 * time.Second
 
-// errSuperseded means that another round has finished, or a new generation has begun, during this one.
+// errSuperseded restarts an ownership check that another check, or a new generation, has overtaken.
 var errSuperseded = block.Errorf(block.Stale, "the cluster's backup state changed while ownership of the store was being confirmed")
 
 // Gate confirms that the cluster owns its store by running token rounds (list, write a token, list
@@ -46,7 +46,8 @@ func Uses(c record.Cluster, s objstore.Store) bool {
 	return err == nil && at.String() == s.String()
 }
 
-// OwnershipError returns why the cluster may not begin sessions or delete objects, or nil. Error kind: Held.
+// OwnershipError returns a Held error if the cluster does not own its backup store, and so may
+// neither begin uploads nor delete objects.
 func OwnershipError(c record.Cluster) error {
 	switch c.Ownership {
 	case record.Owned:
@@ -62,10 +63,10 @@ func OwnershipError(c record.Cluster) error {
 	}
 }
 
-// Confirm returns nil if the cluster may begin a session or delete objects in s now. It runs a
-// token round unless the last one is recent enough. Below cluster version record.Level it always
-// succeeds. Error kinds: Held (see OwnershipError); Stale: s is not the cluster's store; those of
-// the store.
+// Confirm returns nil if the cluster owns s, and so may begin uploads and delete objects now. It
+// checks by writing an ownership token, unless that was done recently. Below cluster version
+// record.Level it always succeeds. Error kinds: Held (see OwnershipError); Stale: s is not the
+// cluster's store; those of the store.
 func (g *Gate) Confirm(ctx context.Context, s objstore.Store) (record.Cluster, error) {
 	settled := func(c record.Cluster) bool { return c.Fresh || c.Ownership != record.Owned }
 	c, err := g.read(ctx, s)
@@ -100,7 +101,8 @@ func (g *Gate) Recheck(ctx context.Context, s objstore.Store) (record.Cluster, e
 	return c, OwnershipError(c)
 }
 
-// Round runs a token round even if the last one is recent. A conflict is a result, not an error.
+// Round checks ownership of s by writing a token, even if that was done recently. A conflict with
+// another cluster is reported in the result, not as an error.
 func (g *Gate) Round(ctx context.Context, s objstore.Store) (record.Cluster, error) {
 	return g.run(ctx, s, func(record.Cluster) bool { return false })
 }
@@ -115,8 +117,8 @@ func (g *Gate) read(ctx context.Context, s objstore.Store) (record.Cluster, erro
 	return c, err
 }
 
-// run waits for any other round to finish, and then runs a round unless settled reports that none
-// is needed any more.
+// run waits for any other ownership check to finish. It then runs its own, unless settled reports
+// that none is needed any more.
 func (g *Gate) run(ctx context.Context, s objstore.Store, settled func(record.Cluster) bool) (record.Cluster, error) {
 	select {
 	case <-ctx.Done():
@@ -169,7 +171,8 @@ func (g *Gate) round(ctx context.Context, s objstore.Store, c record.Cluster) (r
 	return c, err
 }
 
-// await lists the tokens until ok accepts them. Error kinds: NotFound after record.LostAfter; errSuperseded.
+// await lists the store's ownership tokens until ok accepts the listing. Error kinds: NotFound
+// after record.LostAfter; errSuperseded.
 func (g *Gate) await(ctx context.Context, s objstore.Store, c record.Cluster, ok func([]record.Token) bool) ([]record.Token, error) {
 	for began := g.clock.Elapsed(); ; {
 		waited := g.clock.Elapsed() - began
@@ -195,8 +198,8 @@ func (g *Gate) await(ctx context.Context, s objstore.Store, c record.Cluster, ok
 	}
 }
 
-// lost is called when listings lack the confirmed token. If a direct read does not find the token
-// either, lost begins a new generation, so that the whole store is checked again.
+// lost is called when listings lack the cluster's last ownership token. If a direct read does not
+// find it either, lost begins a new record.Generation, so that the whole store is checked again.
 func (g *Gate) lost(ctx context.Context, s objstore.Store, c record.Cluster) error {
 	key := tokenKey(c.ID, c.Confirmed)
 	switch _, err := s.Get(ctx, key, 0, 1); {

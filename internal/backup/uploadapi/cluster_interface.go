@@ -10,11 +10,11 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
-// Cluster is what the agent knows and does for all sessions of a gateway. Methods without a
+// Cluster is what a gateway's backup agent provides to all its upload sessions. Methods without a
 // context must not block, and must not call the uploader.
 type Cluster interface {
-	// Generation returns the last generation seen, or 0 while the cluster keeps no records. When
-	// it rises, all sessions restart.
+	// Generation returns the last record.Generation received, or 0 if the cluster is too old to have
+	// one. It rises when the backup store may have changed, and all upload sessions then restart.
 	Generation() record.Generation
 	// Now returns the cluster's wall time: the last value received, plus the monotonic time
 	// since (K35). ok is false if none was received.
@@ -24,7 +24,7 @@ type Cluster interface {
 	SetBackFrom() time.Time
 	// Confirm returns nil if store is the cluster's, and a session may begin in it (K30).
 	Confirm(ctx context.Context, store objstore.Store) (record.Cluster, error)
-	// Recheck is Confirm with a new listing of the store's ownership tokens, for a compaction.
+	// Recheck is like Confirm, but always lists the store's ownership tokens. Compaction uses it.
 	Recheck(ctx context.Context, store objstore.Store) (record.Cluster, error)
 	// Report queues a report for the next poll. It replaces the session's previous report.
 	Report(r record.Report)

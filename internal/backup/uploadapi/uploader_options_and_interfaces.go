@@ -18,8 +18,8 @@ import (
 
 // Options configure an uploader. The zero value uploads without backup records.
 type Options struct {
-	// Records and Cluster are set together. Without them, the uploader acts as in a cluster that
-	// keeps no records.
+	// Records and Cluster are both set or both nil. If nil, the uploader acts as in a cluster whose
+	// metadata service is too old to keep backup records.
 	Records Records
 	Cluster Cluster
 	// Bulk is the gateway's budget for bulk reads (K42). If it is nil, each compaction has its own.
@@ -52,18 +52,18 @@ type Control interface {
 	// one committed that the backup has every write (K33). The answer is kept until the volume is
 	// opened again, or for at least a minute.
 	Wait(ctx context.Context, id block.VolumeID) (final bool, err error)
-	// Closing returns the closed volumes whose sessions are still uploading and may finish. It
-	// stops the sessions of an earlier generation, and calls Cluster.Generation to find them.
+	// Closing returns the closed volumes whose uploads are still running and may finish. It calls
+	// Cluster.Generation, and stops the uploads that began in an earlier generation.
 	Closing() []block.VolumeID
 	// Fenced stops a session whose reports were refused. If its volume is open, another begins.
 	Fenced(f record.Fenced)
-	// Refresh reads the backup settings and the generation now, and retries whatever was refused.
-	// It does not block.
+	// Refresh makes the uploader reread the backup settings and Cluster.Generation now, and retry any
+	// refused requests. It does not block.
 	Refresh()
 }
 
-// Volume is an open volume as the uploader sees it. [volume.Tap] implements it, and its methods
-// have the full contracts. The model test implements it with block maps.
+// Volume is an open volume as the uploader sees it. [volume.Tap] implements it, and documents the
+// methods in full. Tests substitute an in-memory volume.
 type Volume interface {
 	Log
 	Segments
@@ -85,21 +85,21 @@ type Volume interface {
 
 // Log is the gateway's memory of recently committed records. Only Sleep blocks.
 type Log interface {
-	// Begin makes each group that is created from now on retain its records for the backup. End
-	// stops all groups from retaining them. Again reports whether End was ever called.
+	// Begin makes groups that are created from now on keep their log records in memory for the backup.
+	// End makes all groups stop keeping them. Again reports whether End was ever called.
 	Begin()
 	End()
 	Again() bool
-	// Cut returns the time and the last LSN issued (K1).
+	// Cut returns the current time and the last LSN issued, which define a new restore point (K1).
 	Cut() volume.Cut
-	// Groups visits the groups that have copies. For an open group, end is the last LSN of its log
-	// at the time it was opened. With busy, Groups may skip groups that retain no records.
+	// Groups visits the protection groups that exist. If this gateway has opened a group, end is the
+	// LSN at which its log ended then. If busy is set, groups with nothing to upload may be skipped.
 	Groups(busy bool, visit func(i block.PGIndex, open bool, end block.LSN))
-	// Take returns the committed records in (after, upTo]. linked is false if the first of
-	// them is no longer in memory.
+	// Take returns group i's committed records in (after, upTo], and whether more remain. linked is
+	// false if the first of them is no longer in memory.
 	Take(i block.PGIndex, after, upTo block.LSN) (r volume.Records, more, linked bool)
-	// Keep makes a group retain records from now on, and returns its last committed LSN, or 0
-	// if it is not open.
+	// Keep makes group i keep its log records in memory for the backup from now on. It returns the
+	// group's last committed LSN, or 0 if the group is not open.
 	Keep(i block.PGIndex) block.LSN
 	// Sleep blocks until there may be records to take, busy returns true, done is closed, or
 	// Wake is called.
@@ -107,7 +107,7 @@ type Log interface {
 	Wake()
 }
 
-// Segments reads what the Log no longer has.
+// Segments reads from the segment daemons what is no longer in the gateway's memory.
 type Segments interface {
 	// Fetch visits the records in (after, upTo]. Error kinds: NotFound or Corrupt if no log reaches
 	// back that far; Mismatch if the group never had a record with LSN after; Unavailable.
@@ -125,9 +125,10 @@ type Segments interface {
 type Lease interface {
 	// Confirm renews the lease now.
 	Confirm() error
-	// Confirmed returns when the last successful renewal was sent, on the clock of Cut.Now (K2).
+	// Confirmed returns when the last successful lease renewal was sent, on Log.Cut's clock (K2).
 	Confirmed() time.Duration
-	// Forget, ForgetOrigin and Oldest serve compaction: see [volume.Tap].
+	// Forget, ForgetOrigin and Oldest tell the metadata service which restore points a compaction
+	// drops. See [volume.Tap].
 	Forget(ctx context.Context, before time.Time) ([]metadata.Snapshot, error)
 	ForgetOrigin(ctx context.Context) error
 	Oldest(ctx context.Context, epoch block.VolumeEpoch) error
@@ -135,7 +136,7 @@ type Lease interface {
 
 var _ Volume = (*volume.Tap)(nil)
 
-// Rule returns what a record says about the stored history, for view.Volume.Survey.
+// Rule converts a backup record to the rule by which view.Volume.Survey accepts or ignores packs.
 func Rule(r *record.Record) *packchain.Rule {
 	rule := &packchain.Rule{Head: client.NameOf(r.Head.Pack), Digest: pack.Digest(r.Head.Digest), Adopting: r.OwesAdoption()}
 	rule.Judge = func(n pack.Name) packchain.Verdict {

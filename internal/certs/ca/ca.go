@@ -153,7 +153,6 @@ func (a *Authority) Issue(out string, who certs.Name, hosts []string) (Info, err
 	return info, writeKey(file, key)
 }
 
-// setHosts replaces the host names and IP addresses for which the certificate is valid.
 func setHosts(c *x509.Certificate, hosts []string) {
 	c.DNSNames, c.IPAddresses = nil, nil
 	for _, h := range hosts {
@@ -165,9 +164,9 @@ func setHosts(c *x509.Certificate, hosts []string) {
 	}
 }
 
-// sign signs c and writes it to dir, the directory of the key's owner. It also writes the current
-// revocation list there, because the directory will be copied to its machine, where an old list
-// could overwrite a newer one.
+// sign signs c and writes it to dir, next to its key. It also writes the current revocation list
+// there, because the operator will copy dir to the owner's machine, where an old list would
+// overwrite a newer one.
 func (a *Authority) sign(r *ledger, dir string, who certs.Name, c *x509.Certificate, key any) (Info, error) {
 	c.NotBefore, c.NotAfter = a.now.Add(-clockSkew), timeutil.Min(a.now.AddDate(certYears, 0, 0), a.cert.NotAfter)
 	c.KeyUsage = x509.KeyUsageDigitalSignature

@@ -31,7 +31,6 @@ type ledger struct {
 	all  []issued
 }
 
-// issued records a certificate that the CA has signed.
 type issued struct {
 	number          *big.Int
 	name            string
@@ -74,7 +73,6 @@ func (r *ledger) read() error {
 	return err
 }
 
-// apply parses one line and applies it to r.all.
 func (r *ledger) apply(line string) error {
 	var what, who, when string
 	if _, err := fmt.Sscanf(line, "%s %s %s", &what, &who, &when); err != nil {
@@ -115,7 +113,6 @@ func (r *ledger) hasUnexpired(who certs.Name, now time.Time) bool {
 	return slices.ContainsFunc(r.all, func(s issued) bool { return s.name == who.String() && s.expiry.After(now) })
 }
 
-// revoked reports whether the certificate with the given serial number has been revoked.
 func (r *ledger) revoked(number *big.Int) bool {
 	return slices.ContainsFunc(r.all, func(s issued) bool { return s.number.Cmp(number) == 0 && !s.revoked.IsZero() })
 }

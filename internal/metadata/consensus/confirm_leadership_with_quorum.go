@@ -49,10 +49,10 @@ func newLeaderCheck(ask func(raft.Server, uint64) error, start func(func())) *le
 	return f
 }
 
-// confirm checks that a majority of the voters among servers follows self in term. The caller must
-// verify that self is the leader in term both before and after the call. (A concurrent check for
-// another term may make a voter refuse, and an acceptance in a lower term is just as good.) Error
-// kind: Unavailable: no majority follows, or none has confirmed by the time that ctx is done.
+// confirm checks that a majority of the voters among servers accepts self as leader in term. The
+// caller must verify that self leads in term both before and after the call. (Concurrent checks
+// share heartbeats: one for another term may be refused, but acceptance in a lower term also
+// counts.) Error kind: Unavailable: no majority accepts self, or ctx is done first.
 func (c *leaderCheck) confirm(ctx context.Context, servers []raft.Server, self metadata.MemberID, term uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +98,7 @@ func (c *leaderCheck) confirm(ctx context.Context, servers []raft.Server, self m
 	}
 }
 
-// scheduleLocked schedules a heartbeat to a voter for check q.
+// scheduleLocked schedules a heartbeat to a voter for leadership check number q.
 func (c *leaderCheck) scheduleLocked(s raft.Server, term, q uint64) *voter {
 	v := c.mu.voters[s.ID]
 	if v == nil {

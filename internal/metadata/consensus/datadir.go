@@ -42,9 +42,9 @@ type identity struct {
 	// The member then waits for a leader, instead of starting over as if it had never voted (rule
 	// D8).
 	Started bool `json:"started"`
-	// Asks is set from a directory's first join request until a leader admits it. It distinguishes a
-	// member whose join was refused, which may be admitted later, from one that was removed, which
-	// never is.
+	// Asks is set from the member's first join request until a leader admits it. It distinguishes a
+	// member whose join was refused, which may be admitted later, from a removed member, which is
+	// never admitted again.
 	Asks bool `json:"asks,omitempty"`
 	// Bootstrapped is set if this directory created the cluster rather than joined it.
 	Bootstrapped bool `json:"bootstrapped"`

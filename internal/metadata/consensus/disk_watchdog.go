@@ -55,7 +55,6 @@ func (w *watchdog) timedOut(begun time.Time) {
 	}
 }
 
-// writeDone records that the current write has returned.
 func (w *watchdog) writeDone(late *time.Timer) {
 	late.Stop()
 	w.mu.Lock()

@@ -28,9 +28,9 @@ const (
 	maxSkippedTerms = 1000
 )
 
-// runVoteGate lets this member stand for election as soon as the vote gate opens. If the directory
-// is new, it then waits until a leader has brought the member up to date, and clears
-// needsCatchUpKey. It returns early if ctx is done.
+// runVoteGate lets this member stand for election as soon as voteGate allows it. If the data
+// directory is new, it then waits until a leader has brought the member up to date, and records
+// that on disk. It returns early if ctx is done.
 func (n *Node) runVoteGate(ctx context.Context) {
 	if !n.awaitVoteGate(ctx) {
 		return
@@ -73,8 +73,8 @@ func (n *Node) awaitVoteGate(ctx context.Context) bool {
 	}
 }
 
-// electionJitter returns a random delay, so that members whose gates open at the same time do not split
-// the vote. A sole voter needs no delay.
+// electionJitter returns a random delay, so that members that become eligible for election at the
+// same time do not split the vote. A sole voter needs no delay.
 func (n *Node) electionJitter() time.Duration {
 	if n.voters() < 2 {
 		return 0

@@ -21,8 +21,8 @@ import (
 // from a single snapshot whose log position is far above any position seen before. A process that
 // has seen the new position therefore never follows a member that still has the old log.
 
-// recoveryGap is how far a forced recovery advances the term and the index. It exceeds what a lost
-// member can have added, through failed elections, since its log position was last reported.
+// recoveryGap is how far a forced recovery advances Raft's term and index. It exceeds what a lost
+// member can have added to them, through failed elections, since its position was last reported.
 const recoveryGap = 1 << 20
 
 // peerProbeTimeout bounds the call that checks whether another member is alive.
@@ -40,8 +40,8 @@ const (
 type startupState struct {
 	end   metadata.Position // end of the directory's log
 	joins bool              // the directory is empty, and a --join address answers
-	// recoveredAlone is set if the member has already recovered alone, and every start since has had
-	// --alone.
+	// recoveredAlone is set if a forced recovery (--alone) has already made this the only member, and
+	// every start since has had that flag too.
 	recoveredAlone bool
 }
 
@@ -147,9 +147,9 @@ func (rc *recovery) recoverExisting(ctx context.Context) error {
 	return rc.finish(top)
 }
 
-// checkNewest verifies that no caller has seen a committed position beyond the end of the
-// directory's log. The check must precede the recovery, which jumps to a much higher position and
-// would hide the missing entries. Error kinds: Corrupt; those of takeInventory.
+// checkNewest verifies that no daemon or client has seen a committed Raft position beyond the end
+// of the directory's log. It must precede the forced recovery, which jumps to a much higher
+// position and would hide the missing entries. Error kinds: Corrupt; those of takeInventory.
 func (rc *recovery) checkNewest(ctx context.Context, end metadata.Position, whole bool) error {
 	if !whole {
 		return block.Errorf(block.Corrupt,
@@ -189,7 +189,7 @@ func (rc *recovery) loadFromDaemons(ctx context.Context) (block.ClusterID, metad
 	return c.mu.cluster, c.mu.floor, err
 }
 
-// finish writes the recovered state to the directory, at a position far above top.
+// finish writes the recovered state to the directory, at a Raft term and index far above top.
 func (rc *recovery) finish(top metadata.Position) error {
 	at := metadata.Position{Term: top.Term + recoveryGap, Index: top.Index + recoveryGap}
 	s := rc.fsm.mu.state
@@ -271,9 +271,9 @@ func otherMemberAlive(member, at string) error {
 			"and keep its directory", member, at)
 }
 
-// takeInventory serves the API with c until the segment daemons have reported (see inventory). The
-// metadata state determines which nodes to wait for. Error kinds: Mismatch: a caller has seen a
-// committed position beyond known; Held: another member has come back; Unavailable: ctx is done.
+// takeInventory runs a temporary API server that collects the segment daemons' reports in c. The
+// metadata state determines which daemons to wait for. Error kinds: Mismatch: a caller has seen a
+// committed Raft position beyond known; Held: another member is back; Unavailable: ctx is done.
 func (rc *recovery) takeInventory(ctx context.Context, c *inventory, known metadata.Position) (*inventory, error) {
 	api, err := listen(rc.cfg.Listen)
 	if err != nil {

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// inventoryPoll is how often the member checks whether an inventory is complete.
+	// inventoryPoll is how often a forced recovery checks whether the segment daemons have reported.
 	inventoryPoll = 200 * time.Millisecond
-	// inventoryQuiet is how long no new daemon must have called before an inventory is complete.
-	// Running daemons call every second, and less often after failures.
+	// inventoryQuiet is how long a forced recovery waits for further segment daemons after the last
+	// new one has called. Running daemons call every second, and less often after failures.
 	inventoryQuiet = 5 * time.Second
 	// listingTimeout is how long a daemon may take from its first call until it starts to list its
 	// segments. The daemon looks for a leader first.
@@ -73,7 +73,7 @@ func newInventory(member metadata.MemberID, cluster block.ClusterID, lists bool,
 	return c
 }
 
-// intercept answers every call itself, except for ListCopies.
+// intercept handles API calls during a forced recovery. Only ListCopies reaches its handler.
 func (inv *inventory) intercept(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	reported, err := admit(ctx, info.FullMethod, req)
 	if err != nil {
@@ -82,7 +82,8 @@ func (inv *inventory) intercept(ctx context.Context, req any, info *grpc.UnarySe
 	daemon := daemonOf(req)
 	answer, err := inv.recordCall(reported, daemon)
 	if _, asks := req.(*pb.ClusterInfoRequest); asks && err == nil && !answer.Cluster.IsZero() {
-		// Send no header, so that another member cannot use this reply to compare log ends (D8).
+		// Send no gRPC header, so that other members do not take this reply as evidence of where this
+		// member's Raft log ends (D8).
 		return metadata.ClusterInfoToPB(metadata.ClusterInfo{
 			Cluster: answer.Cluster, Format: Format,
 			Members: []metadata.Member{{ID: inv.member}}, Knows: state.Version,
@@ -187,8 +188,8 @@ func (inv *inventory) ListCopies(_ context.Context, req *pb.ListCopiesRequest) (
 	return &pb.ListCopiesReply{}, inv.mu.err
 }
 
-// done reports whether every node that s or a segment descriptor names has listed its segments, and
-// no new node has called for a while. If not, waits says what it is waiting for.
+// done reports whether every node named in s or in a segment descriptor has listed its segments,
+// and no new node has called for a while. If not, waits tells the operator what is missing.
 func (inv *inventory) done(s *state.State) (ended bool, waits string, err error) {
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
@@ -223,8 +224,8 @@ func (inv *inventory) done(s *state.State) (ended bool, waits string, err error)
 	return time.Since(inv.mu.lastChange) >= inventoryQuiet, "more segment daemons may be about to connect", nil
 }
 
-// enoughReportersLocked reports whether enough active nodes have called to establish how far the
-// log was committed (see voteGate), and no new node has called for a while.
+// enoughReportersLocked reports whether enough active segment daemons have called to establish how
+// far the Raft log was committed (see voteGate), and no new one has called for a while.
 func (inv *inventory) enoughReportersLocked(s *state.State) (ended bool, waits string) {
 	var active []*reporter
 	called := 0

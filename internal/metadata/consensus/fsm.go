@@ -49,9 +49,9 @@ type FSM struct {
 // Applied is the result that a command returns to its proposer.
 type Applied struct {
 	state.Result
-	// FormerFor is set by OpenVolume. It is a lower bound on how long the volume's previous epoch
-	// was current. It is measured from when this member applied that epoch, or else from when it
-	// created or restored the state.
+	// FormerFor is set by OpenVolume. It is a lower bound on the time since the volume was previously
+	// opened: the time since this member applied that open, or else since it created or restored its
+	// state.
 	FormerFor time.Duration
 }
 
@@ -87,8 +87,8 @@ func (f *FSM) View(fn func(*state.State)) {
 	fn(f.mu.state)
 }
 
-// Pause releases the read lock and calls others, so that commands can be applied during a long
-// scan. It must be called from within View. The state may have been replaced when it returns.
+// Pause runs the function others with the read lock released, so that Raft can apply commands
+// during a long scan. Call it only within View. The state may have been replaced when it returns.
 func (f *FSM) Pause(others func()) {
 	f.mu.RUnlock()
 	defer f.mu.RLock()
@@ -173,7 +173,6 @@ func (f *FSM) Restore(rc io.ReadCloser) error {
 	return f.restored()
 }
 
-// encodedSnapshot is a snapshot that has been encoded but not yet written.
 type encodedSnapshot []byte
 
 // Persist writes the snapshot, compressed.

@@ -65,7 +65,6 @@ func (n *Node) announce(ctx context.Context) bool {
 	return true
 }
 
-// failRejected fails this member because the cluster has rejected it.
 func (n *Node) failRejected(err error) {
 	if errors.Is(err, block.NotFound) { // removed: the directory can never rejoin
 		err = block.Wrap(block.Mismatch, err, "metadata directory %s", n.dir.dir)
@@ -191,8 +190,8 @@ func (n *Node) watchForeignCluster() {
 	}
 }
 
-// neverHadNodes reports whether no segment daemon has ever registered, according to both the directory and
-// the state.
+// neverHadNodes reports whether no segment daemon has ever registered, according to both the
+// current state and the log that this member started with.
 func (n *Node) neverHadNodes() (young bool) {
 	n.fsm.View(func(s *state.State) { young = len(s.Nodes()) == 0 })
 	return young && n.gate.listedNoNodes()

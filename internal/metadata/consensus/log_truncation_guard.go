@@ -20,8 +20,8 @@ type guardedLog struct {
 	// Raft does not know about.
 	applied func() uint64
 	fail    func(error)
-	// base is the snapshot after which the log begins. It is nil if the log contains the last entry
-	// of every snapshot.
+	// base is the Raft snapshot after which the log begins, as when a leader has sent one. It is nil
+	// if the log still contains the last entry that the newest snapshot covers.
 	base atomic.Pointer[raft.SnapshotMeta]
 }
 
@@ -93,7 +93,7 @@ func (g *guardedLog) restored() error {
 	return nil
 }
 
-// GetLog returns an entry. It hides the entries from before the base snapshot.
+// GetLog returns a Raft log entry. It hides the entries that the snapshot g.base has replaced.
 func (g *guardedLog) GetLog(i uint64, l *raft.Log) error {
 	if b := g.base.Load(); b != nil && i <= b.Index {
 		return raft.ErrLogNotFound
@@ -101,7 +101,7 @@ func (g *guardedLog) GetLog(i uint64, l *raft.Log) error {
 	return g.LogStore.GetLog(i, l)
 }
 
-// has reports whether an entry is in the log, or is the last entry of the base snapshot.
+// has reports whether an entry is in the log, or is the last one that the snapshot g.base covers.
 func (g *guardedLog) has(index, term uint64) bool {
 	if b := g.base.Load(); b != nil && index == b.Index {
 		return term == b.Term
@@ -110,9 +110,9 @@ func (g *guardedLog) has(index, term uint64) bool {
 	return logged && l.Term == term
 }
 
-// skipCovered removes the entries that the base snapshot covers from a leader's request. If the
-// leader's entries conflict with the snapshot, the leader has been rolled back, and skipCovered
-// leaves the request unchanged for Raft.
+// skipCovered removes from a leader's request the entries that this member's snapshot g.base
+// already covers. If they conflict with the snapshot, the leader has been rolled back, and
+// skipCovered leaves the request unchanged for Raft.
 func (g *guardedLog) skipCovered(r *raft.AppendEntriesRequest) {
 	b := g.base.Load()
 	if b == nil || r.PrevLogEntry > b.Index || mutant.On(mutant.ResentEntriesRejected) {
@@ -134,7 +134,7 @@ func (g *guardedLog) skipCovered(r *raft.AppendEntriesRequest) {
 	if len(rest) > 0 {
 		end = rest[len(rest)-1].Index
 	}
-	// Without a previous entry, Raft skips its consistency check. Local entries after end may be
-	// from another leader, so they must not count as committed.
+	// With no PrevLogEntry, Raft skips its log matching check. This member's entries after index end
+	// may be from another leader, so the commit index must not cover them.
 	r.PrevLogEntry, r.PrevLogTerm, r.Entries, r.LeaderCommitIndex = 0, 0, rest, min(r.LeaderCommitIndex, end)
 }

@@ -45,7 +45,8 @@ type voteGate struct {
 		roster
 		floor  metadata.Position // highest committed position any caller has seen
 		source string            // the caller that reported floor
-		// caughtUp is set once a leader has brought this member up to date, or this member leads.
+		// caughtUp is set once this member's log is up to date with a leader's, or it is the leader
+		// itself.
 		caughtUp bool
 		// target is the position that this member must reach to be caught up: the current leader's
 		// term, and the length of that leader's log when it first sent entries here.
@@ -61,8 +62,8 @@ type roster struct {
 	// members lists all members, including this one. It is needed because Raft does not apply the
 	// log to the state until there is a leader.
 	members []metadata.Member
-	// needsLeader is set if the directory is new or has lost its log. It then cannot know which
-	// processes to wait for, so only a leader can open the gate.
+	// needsLeader is set if the data directory is new or has lost its Raft log. The member then cannot
+	// know which processes to hear from, so it may vote only once a leader has caught it up.
 	needsLeader bool
 }
 
@@ -186,8 +187,8 @@ func (g *voteGate) awaitedLocked(end metadata.Position) string {
 	return why
 }
 
-// recordCall records a call. seen is the highest committed position that the caller has seen, disk is its
-// disk if it is a segment daemon, and from is its address.
+// recordCall records an API call. seen is the highest committed Raft position that the caller has
+// seen, disk is the caller's disk if it is a segment daemon, and from is its address.
 func (g *voteGate) recordCall(seen metadata.Position, disk block.DiskID, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

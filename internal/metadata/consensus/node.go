@@ -260,7 +260,6 @@ func (n *Node) Ready() error {
 // IsNew reports whether this member started with an empty directory, to join an existing cluster.
 func (n *Node) IsNew() bool { return !n.wasMember && !n.id.Bootstrapped }
 
-// readyPoll is how often AwaitReady polls.
 const readyPoll = 5 * time.Millisecond
 
 // AwaitReady waits until Ready returns nil. Error kinds: Unavailable: ctx is done; those of Err.

@@ -22,8 +22,8 @@ var (
 	// needsCatchUpKey is 1 from the first start with an empty log until a leader has brought this
 	// member up to date. A partly filled log is no basis for voting.
 	needsCatchUpKey = []byte("SextantUnhelped")
-	// aloneKey is 1 after a forced recovery with Config.Alone, until the member starts without
-	// Config.Alone.
+	// aloneKey is 1 after a forced recovery (Config.Alone) has made this the only member, until the
+	// member starts without Config.Alone.
 	aloneKey = []byte("SextantAlone")
 	// maxMembersKey holds the highest number of members that the cluster has had.
 	maxMembersKey = []byte("SextantMembers")
@@ -77,8 +77,8 @@ func (s *localState) put(key []byte, v uint64) error {
 // needsCatchUp reports whether the directory is waiting for a leader to bring it up to date.
 func (s *localState) needsCatchUp() bool { return s.get(needsCatchUpKey) == 1 }
 
-// recoveredAlone reports whether this member has recovered alone, and every start since has had
-// Config.Alone.
+// recoveredAlone reports whether a forced recovery (Config.Alone) has made this the only member,
+// and every start since has had that option too.
 func (s *localState) recoveredAlone() bool { return s.get(aloneKey) == 1 }
 
 // saveApplied persists this member's applied index.
@@ -104,7 +104,6 @@ func (s *localState) saveMembers(members int) {
 	}
 }
 
-// mostMembers returns the number that saveMembers has persisted.
 func (s *localState) mostMembers() int { return int(min(s.get(maxMembersKey), metadata.MaxMembers)) }
 
 // markLostHistory records that this member became the leader although it lacks entries that others

@@ -137,12 +137,12 @@ func (t *transport) inject(request any) {
 	}
 }
 
-// SetHeartbeatHandler installs Raft's heartbeat handler behind the gate. Raft calls it once.
+// SetHeartbeatHandler installs Raft's heartbeat handler, disabled after shut. Raft calls it once.
 func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(t.guard(handle))
 }
 
-// guard wraps handle so that it is not called once the gate is closed.
+// guard wraps handle so that requests are refused once the transport is shut.
 func (t *transport) guard(handle func(raft.RPC)) func(raft.RPC) {
 	return func(rpc raft.RPC) {
 		t.gate.RLock()
@@ -155,7 +155,7 @@ func (t *transport) guard(handle func(raft.RPC)) func(raft.RPC) {
 	}
 }
 
-// shut closes the gate. When it returns, no heartbeat is being handled, and none will be.
+// shut stops heartbeat handling. When it returns, no heartbeat is being handled, and none will be.
 func (t *transport) shut() {
 	t.gate.Lock()
 	defer t.gate.Unlock()

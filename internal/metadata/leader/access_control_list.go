@@ -69,7 +69,7 @@ func (ld *Leader) checkNoClientCutOff(ctx context.Context, v metadata.Volume, ch
 }
 
 // clientsCutOffBy returns the clients of a volume that would lose read or write access under list.
-// If the gateway stopped without a clean shutdown, it returns only clients that gave a name,
+// If their gateway has died, it returns only the clients that identified themselves by name,
 // because those will reconnect.
 func (m *memory) clientsCutOffBy(v metadata.Volume, list *metadata.Access) (all []string) {
 	m.mu.Lock()
@@ -140,9 +140,9 @@ func (m *memory) gatewayWithoutLists(v metadata.Volume) string {
 	return string(v.Gateway)
 }
 
-// idleWithRevocation returns the volumes without an active gateway on which a client's loss of
-// access is not enforced yet. They get an ordinary repair worker. By opening the volume it fences the
-// old gateway, even if all segment daemons are too old to fence on request.
+// idleWithRevocation returns the volumes that have no active gateway, and a revocation of access
+// that is not enforced yet. Each gets a repair worker, which fences the old gateway by opening the
+// volume. That works even if all segment daemons are too old to take explicit fence requests.
 func idleWithRevocation(volumes []repair.Volume) (all []block.VolumeID) {
 	for i := range volumes {
 		if v := &volumes[i]; v.Idle && v.AccessWaits {

@@ -23,8 +23,8 @@ const (
 	fenceTimeout = 3 * time.Second
 	// fencesPerHeartbeat spreads the volumes of a dead gateway over several daemons.
 	fencesPerHeartbeat = 16
-	// confirmsPerRound bounds the ConfirmAccess commands in one round, so that a backlog of them,
-	// as after an upgrade, does not delay fencing.
+	// confirmsPerRound bounds the ConfirmAccess commands that one check of revocations proposes, so
+	// that a backlog of them, as after an upgrade, does not delay the fencing of gateways.
 	confirmsPerRound = 16
 )
 
@@ -89,8 +89,8 @@ func (f *fences) reset() {
 	f.due, f.attempts = nil, make(map[block.VolumeID][]attempt)
 }
 
-// plan sets the volumes to fence. It skips a volume for a while if daemons died after it was
-// assigned to them, so that one volume cannot crash every daemon (H4).
+// plan sets the volumes whose gateways are to be fenced. It skips a volume for a while if segment
+// daemons died after being asked to fence it, so that one volume cannot crash every daemon (H4).
 func (f *fences) plan(due []block.VolumeID, nodes []metadata.Node, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -106,15 +106,15 @@ func (f *fences) plan(due []block.VolumeID, nodes []metadata.Node, now time.Time
 	})
 }
 
-// forget drops the attempts to fence a volume once its access list is enforced. The attempts
-// evidently did not crash the daemons.
+// forget drops the attempts to fence a volume's gateway once the new access list is enforced, so
+// that later deaths of the daemons that made them are not blamed on the volume.
 func (f *fences) forget(id block.VolumeID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.attempts, id)
 }
 
-// recordShutdown drops the attempts of a daemon that shut down cleanly.
+// recordShutdown drops a daemon's fencing attempts when it exits cleanly, since it did not crash.
 func (f *fences) recordShutdown(node block.NodeID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -140,7 +140,7 @@ func (f *fences) assign(h *metadata.Heartbeat, now time.Time) (ids [][]byte) {
 	for _, id := range f.due {
 		before := f.attempts[id]
 		if n := len(before); n > 0 {
-			// The daemon that tried last may be unable to reach the copies, so others go first.
+			// The daemon that last tried to fence may be unable to reach the copies, so others go first.
 			if last := before[n-1]; now.Sub(last.at) < fenceTimeout || last.Node == h.Node && now.Sub(last.at) < workerOpenTimeout {
 				continue
 			}

@@ -34,8 +34,8 @@ type assignment struct {
 	boot block.Boot
 	at   time.Duration
 	died []metadata.NodeStart // daemons that died before they were done
-	// began is set if a worker has opened the volume since at. unfinished counts the workers that
-	// exited with work left. No other worker is assigned before notBefore.
+	// began is set once the assigned repair worker has opened the volume. unfinished counts the
+	// workers that exited with work left. No other worker is assigned before notBefore.
 	began      bool
 	unfinished int
 	notBefore  time.Duration
@@ -76,8 +76,8 @@ func (wp *workerPool) resetBackoffs(nodes []metadata.Node) {
 	}
 }
 
-// clearCrashes forgets the daemons that died while repairing a volume. It is called when a gateway
-// has opened the volume, which shows that the volume did not cause the crashes (H4).
+// clearCrashes forgets the daemons that died while repairing a volume. It is called once a gateway
+// has opened the volume without crashing, which shows that the volume was not the cause (H4).
 func (wp *workerPool) clearCrashes(id block.VolumeID) {
 	if s, sent := wp.assigned[id]; sent {
 		s.died = nil
@@ -127,7 +127,6 @@ func (wp *workerPool) update(p repair.Plan, nodes []metadata.Node, now time.Dura
 	}
 }
 
-// opened records that a repair worker has opened a volume.
 func (wp *workerPool) opened(id block.VolumeID) {
 	if s, sent := wp.assigned[id]; sent {
 		s.began = true
@@ -135,8 +134,8 @@ func (wp *workerPool) opened(id block.VolumeID) {
 	}
 }
 
-// ended returns the assignment for a volume whose repair worker has exited with work left. It has no
-// worker, and a longer backoff than s.
+// ended returns what replaces s when the repair worker exits with work left: an assignment with no
+// worker, and a longer backoff before the next one.
 func (s assignment) ended(now time.Duration) assignment {
 	backoff := min(workerBackoff<<min(s.unfinished, 10), maxWorkerBackoff)
 	return assignment{died: s.died, unfinished: s.unfinished + 1, notBefore: now + backoff}

@@ -30,7 +30,6 @@ type backupReport struct {
 	at time.Time
 }
 
-// maxBackupReports bounds the number of gateways whose reports are kept.
 const maxBackupReports = 1000
 
 func newBackupReports(c clock.Clock) *backupReports {
@@ -76,8 +75,8 @@ func (b *backupReports) list() (all []metadata.BackupTrouble) {
 func (ld *Leader) BeginBackup(ctx context.Context, gateway, dir string) error {
 	ld.beginBackupMu.Lock()
 	defer ld.beginBackupMu.Unlock()
-	// Never reword this event. A retry is recognized by comparing it with the stored one, which a
-	// leader of release 7f5571e6 may have written or may read.
+	// Never reword this event. A leader recognizes a retried request by comparing this text with the
+	// stored event, and leaders of release 7f5571e6 write and compare the same text.
 	begun := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s has begun it in %s", gateway, dir)
 	var texts setting.Texts
 	var events []metadata.Event

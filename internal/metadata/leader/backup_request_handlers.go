@@ -111,8 +111,8 @@ func (ld *Leader) commitPending(ctx context.Context, op *backuppb.Op, id block.V
 	case *backuppb.Op_Sync, *backuppb.Op_Pin, *backuppb.Op_RaiseFloor, *backuppb.Op_Acquire:
 		return ld.syncHead(ctx, id)
 	case *backuppb.Op_Begin:
-		// Status may already have shown the reported restore point, so the new session must not
-		// discard it.
+		// Commit the upload progress held in memory. 'sextant status' may already have shown that restore
+		// point, so the new upload session must not discard it.
 		return ld.syncHead(ctx, id)
 	case *backuppb.Op_BeginDelete:
 		return ld.TickBackup(ctx, true)

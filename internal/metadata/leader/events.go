@@ -15,7 +15,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// maxEventText bounds the length of an event's text, in bytes.
 const maxEventText = 200
 
 // conditions returns the current condition of each node and member as an event, keyed by subject. The
@@ -108,8 +107,8 @@ func (ld *Leader) commitEvents(ctx context.Context) {
 	}
 }
 
-// droppedZones returns an event for each zone, keyed by its subject. It is the zero Event
-// unless groups have dropped the zone.
+// droppedZones returns each zone's condition, keyed by "zone NAME": an event if protection groups
+// have dropped the zone from their quorums, and otherwise the zero Event.
 func (ld *Leader) droppedZones(nodes []metadata.Node) map[string]metadata.Event {
 	now := make(map[string]metadata.Event)
 	for i := range nodes {

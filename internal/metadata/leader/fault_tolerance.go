@@ -48,9 +48,9 @@ type unhealthy struct {
 	behind map[block.VolumeID]map[block.PGIndex]metadata.Lack // copies that report being behind
 }
 
-// lacking returns the groups of a volume with copies that are up but incomplete. It prefers the
-// gateway's report, which is the most accurate, although the gateway does not know which nodes are
-// in maintenance.
+// lacking returns the groups of a volume that have copies which are up but lack writes. It prefers
+// the gateway's report to the segment daemons'. That is the most accurate, although the gateway
+// does not know which nodes are in maintenance.
 func (bad *unhealthy) lacking(v *repair.Volume) map[block.PGIndex]metadata.Lack {
 	if v.Told {
 		return v.Lacking
@@ -115,7 +115,8 @@ func mayLackData(r *metadata.SegmentReport) bool {
 	return slices.Contains([]string{metadata.ReportDoubted, metadata.ReportCatchingUp, metadata.ReportHydrating}, r.State)
 }
 
-// mapsBytes bounds the total size of the maps in one reply. The largest map takes 1 MiB.
+// mapsBytes bounds the total size of the volume maps (the state of each group) in one reply. The
+// largest map takes 1 MiB.
 const mapsBytes = metadata.MaxReplyBytes / 2
 
 // mapOf returns the state of each group of a volume. A newly elected leader reports groups that

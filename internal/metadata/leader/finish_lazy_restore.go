@@ -22,8 +22,8 @@ import (
 // been updated.
 
 const (
-	// completeTimeout is how long a gateway's call waits for the descriptors to be updated. completePoll
-	// is how often it polls.
+	// completeTimeout is how long a gateway's call waits for the segment descriptors to record that a
+	// restored volume has all its data. completePoll is how often the leader checks.
 	completeTimeout = 3 * time.Second
 	completePoll    = 50 * time.Millisecond
 	// completeTTL is how long heartbeat replies announce that a volume has all its data, after its

@@ -41,7 +41,6 @@ type gatewayReport struct {
 	removed bool // an operator removed the gateway, which may still be alive
 }
 
-// reset begins a new leadership term.
 func (g *gatewayReports) reset() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

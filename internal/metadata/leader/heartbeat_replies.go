@@ -22,9 +22,9 @@ type notices struct {
 	}
 }
 
-// trustOrder is an operator's declaration that a stale copy is complete. It applies only until the
-// daemon that reported the copy as stale restarts, because the daemon may restart on an even older
-// directory that lacks more data (D3).
+// trustOrder is an operator's declaration that a stale copy has all acknowledged writes. It lapses
+// when the copy's daemon restarts, because the daemon may restart on an even older directory that
+// lacks more data (D3).
 type trustOrder struct {
 	boot block.Boot
 	scl  block.LSN // the SCL at which the copy counts as complete
@@ -66,8 +66,8 @@ func (n *notices) takeScrub(id block.NodeID) bool {
 	return want
 }
 
-// trust records that stale copies count as complete once they have every record up to scl. copies
-// maps each to the boot number of the daemon that reported it.
+// trust records an operator's order to treat stale copies as complete once they have every record
+// up to scl. copies maps each copy to the start count of the daemon that reported it.
 func (n *notices) trust(copies map[metadata.SegmentRef]block.Boot, scl block.LSN) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -119,7 +119,7 @@ func (n *notices) markComplete(id block.VolumeID) {
 	n.mu.complete[id] = n.clock.Now()
 }
 
-// completeVolumes returns the volumes that were passed to markComplete within completeTTL.
+// completeVolumes returns the restored volumes that recently finished copying from the backup.
 func (n *notices) completeVolumes() [][]byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()

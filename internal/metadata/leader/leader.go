@@ -111,7 +111,6 @@ func (ld *Leader) JustElected() bool { return ld.mem.justElected() }
 // Now returns the time on this member's own clock.
 func (ld *Leader) Now() time.Time { return ld.clock.Now() }
 
-// periodicEvery is how often the leader runs its periodic work.
 const periodicEvery = 10 * time.Second
 
 // runPeriodic runs the periodic work until the leadership term ends.

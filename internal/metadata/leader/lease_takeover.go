@@ -24,8 +24,8 @@ func requesterOf(req *pb.OpenVolumeRequest) requester {
 	return from
 }
 
-// served returns the requesting client as the only client of v. The lease uses this list until the
-// gateway's first renewal.
+// served returns a client list for v that has only the requesting client. A new lease uses it until
+// the gateway reports its clients in the first renewal.
 func (from requester) served(v metadata.Volume) []metadata.Served {
 	if from.caller == nil {
 		return nil
@@ -35,8 +35,8 @@ func (from requester) served(v metadata.Volume) []metadata.Served {
 	return []metadata.Served{c}
 }
 
-// withRoles fills in the roles that a gateway below version 7 does not report. It treats a
-// certificate from another CA as a client certificate.
+// withRoles fills in the clients' certificate roles, which gateways below cluster version 7 do not
+// report. A certificate from another CA gets the client role.
 func withRoles(served []metadata.Served, level uint32) []metadata.Served {
 	if level >= metadata.CertificateEntryLevel {
 		return served
@@ -56,10 +56,10 @@ func partyOf(c metadata.Served) takeover.Party {
 	return takeover.Party{Certificate: c.Certificate, Role: c.Role, Writes: c.Right == metadata.MayWrite}
 }
 
-// yieldTo returns an error of kind Held unless the requesting client may displace the lease's
-// clients, which all have the same name as it does (L15). An unresponsive client can be displaced
-// by any requester, as at its own gateway. A requesting gateway below version 7 sends only the
-// client's name.
+// yieldTo returns a Held error unless the requesting client may take the volume over from the
+// lease's clients, which all have the same name as the requester (L15). Any requester may displace
+// an unresponsive client, as it could at the same gateway. A requesting gateway below cluster
+// version 7 sends only the client's name.
 func (l *lease) yieldTo(from requester, v metadata.Volume, now time.Time) error {
 	name := machineOf(from.client)
 	for _, c := range from.served(v) {
@@ -81,9 +81,9 @@ func (l *lease) yieldTo(from requester, v metadata.Volume, now time.Time) error 
 	return nil
 }
 
-// rivalOf returns a live client of the lease that has the given name and may be another machine. A
-// name with an attachment suffix exists on one machine only, so it has no rival. Gateways below
-// version 7 do not report which clients are alive.
+// rivalOf returns a live client of the lease that has the given name, but may be another machine. A
+// name of the form "machine/attachment" is unique to one machine, so it has no such rival. Gateways
+// below cluster version 7 do not report which clients are alive, and yield none either.
 func (l *lease) rivalOf(client string) (metadata.Served, bool) {
 	i := slices.IndexFunc(l.served, func(c metadata.Served) bool { return c.Name == client && !c.Silent })
 	if i < 0 || client == "" || l.level < metadata.CertificateEntryLevel {
@@ -92,8 +92,8 @@ func (l *lease) rivalOf(client string) (metadata.Served, bool) {
 	return l.served[i], true
 }
 
-// inherit carries the history of displacements over from the volume's previous lease,
-// and adds to it if l displaces a live client.
+// inherit copies from the volume's previous lease the record of takeovers between clients of the
+// same name, and adds to it if l takes the volume from a live client.
 func (l *lease) inherit(old lease, now time.Time, leaseFor time.Duration) {
 	l.displaced = old.displaced
 	if l.epoch == old.epoch || l.gateway == old.gateway || len(l.clients) != 1 || now.Sub(old.renewed) >= leaseFor {
@@ -104,16 +104,16 @@ func (l *lease) inherit(old lease, now time.Time, leaseFor time.Duration) {
 	}
 }
 
-// machineOf returns a client's name without its attachment suffix.
+// machineOf returns the machine part of a client name of the form "machine/attachment".
 func machineOf(client string) string {
 	name, _, _ := strings.Cut(client, "/")
 	return name
 }
 
-// sameClient reports whether served, a client of another gateway, is the same client as asks. Both
-// are a machine name with an optional "/attachment" suffix, and an attachment exists on one machine
-// only. The same name with a different attachment may be a clone of the machine: if the served
-// client were gone, its gateway would report it without the suffix.
+// sameClient reports whether served, a client of another gateway, is the requesting client asks.
+// Both have the form "machine" or "machine/ID", where ID names one attachment on one machine. The
+// same machine name with another ID may be a clone of the machine: if the served client were gone,
+// its gateway would report it without the ID.
 func sameClient(asks, served string) bool {
 	return served == asks || served == machineOf(asks)
 }
@@ -145,8 +145,8 @@ type orphan struct {
 	callers []metadata.Caller // how access lists identify its connections; empty if that is unknown
 }
 
-// removed reports whether the access list admits none of the machine's connections, so that it
-// cannot reconnect (U6).
+// removed reports whether the access list now refuses all of the waiting machine's connections, so
+// that it cannot reconnect (U6).
 func (o orphan) removed(list *metadata.Access) bool {
 	admitted := func(c metadata.Caller) bool { return metadata.Decide(c, list) != metadata.NoRight }
 	return len(o.callers) > 0 && !slices.ContainsFunc(o.callers, admitted)
@@ -185,7 +185,7 @@ func (m *memory) orphanLocked(id block.VolumeID, client string, l *lease) {
 	m.mu.orphans[id][client] = o
 }
 
-// returnedLocked removes clients from the orphans once a gateway serves them again.
+// returnedLocked stops counting clients as waiting for a gateway once one serves them again.
 func (m *memory) returnedLocked(id block.VolumeID, clients []string) {
 	for _, c := range clients {
 		delete(m.mu.orphans[id], machineOf(c))
