@@ -99,10 +99,10 @@ func (w *hotLog) refusePayloads(err error) {
 // waitingSegments is the set of segments whose records are waiting for space.
 type waitingSegments map[*Segment]bool
 
-// mustWait reports whether t must wait for disk space: it carries data, or must not overtake a
-// waiting ticket. A promise (to refuse older gateways) must not overtake (trap T4): when it is
-// acknowledged, each earlier write must be durable or never become so. Data and housekeeping
-// records may overtake, because reads depend only on LSNs (rule R19).
+// mustWait reports whether the queued request t must wait for disk space. It must if it carries
+// data, or if it would overtake a waiting request of its segment with a promise to refuse older
+// gateways (trap T4): once a promise is acknowledged, each earlier write must be durable or never
+// become so. Changes and the cleaner's records may overtake, as reads depend only on LSNs (R19).
 func (h *waitingSegments) mustWait(t *Ticket) bool {
 	wait := t.bytes > 0
 	for i := range t.steps {
@@ -163,7 +163,6 @@ func (t *writeThrottle) addCredit(n block.ByteCount) {
 	t.progress.notify()
 }
 
-// suspend suspends throttling until done is called.
 func (t *writeThrottle) suspend() (done func()) {
 	t.suspended.Store(true)
 	t.progress.notify()

@@ -26,9 +26,9 @@ const (
 )
 
 // warmer is the goroutine that loads new records into the page cache, for segments that are being
-// read (KeepWarm). Appends bypass the cache, but file systems soon read back their journals and
-// inodes. A gateway reads from one of six copies, so the warmer rereads a sixth of the short
-// writes. Nothing depends on it. It runs from Open to Close.
+// read (KeepWarm). Appends bypass the cache, but a client's file system soon reads back its journal
+// and inodes. A gateway reads from only one of six copies, so this costs a reread of a sixth of the
+// short writes. The warmer is only an optimization, and runs from Open to Close.
 type warmer struct {
 	store *Store
 	wake  signal
@@ -79,7 +79,7 @@ func (w *warmer) appended(g *Segment, d *format.Descriptor, l format.Location, n
 	w.addLocked(f, from, from+format.PageNo(d.Count))
 }
 
-// hasLocked reports whether the last queued range extends past page at of f.
+// hasLocked reports whether the range last queued for warming is in f and extends past page at.
 func (w *warmer) hasLocked(f *logFile, at format.PageNo) bool {
 	k := len(w.mu.ranges) - 1
 	return k >= 0 && w.mu.ranges[k].file == f && w.mu.ranges[k].to > at

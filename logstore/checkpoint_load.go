@@ -17,10 +17,10 @@ import (
 	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
-// restoreNewest loads the newest intact checkpoint. It returns nil if there is none, and the
-// indexes must then come from the log alone. A damaged checkpoint is reported and skipped. left
-// lists the checkpoints to use only if the log alone is not enough; see restoreFallback. Error
-// kinds: Version, Mismatch, Unavailable.
+// restoreNewest loads the newest intact checkpoint, and reports and skips damaged ones. If none is
+// usable it returns nil, and the indexes must be rebuilt from the log. left then lists the older
+// checkpoints that were skipped because log files after them are gone; they are a last resort for
+// restoreFallback. Error kinds: Version, Mismatch, Unavailable.
 func (o opener) restoreNewest(parts []foundFile) (r *restored, left []*ckpt.Manifest, err error) {
 	found, bad, err := o.readManifests()
 	if err != nil || o.store.cfg.fromLog {
@@ -97,7 +97,7 @@ func (o opener) restoreFrom(m *ckpt.Manifest) (*restored, error) {
 	return nil, nil
 }
 
-// tailIntact reports whether no log file is missing from the checkpoint's positions, at, onward.
+// tailIntact reports whether no log file is missing after a checkpoint's position in the log.
 func tailIntact(parts []foundFile, at ckpt.Positions) bool {
 	hot, cold := byKind(parts)
 	return chained(hot, at.Hot.File) && chained(cold, at.Cold.File)
@@ -183,8 +183,8 @@ type restored struct {
 	manifest *ckpt.Manifest
 	files    map[format.FileSeq]*ckpt.File
 	segs     map[format.SegIndex]*Segment
-	// holes is set if log files after the checkpoint are missing. The replay then treats even a
-	// file that the cleaner freed as lost.
+	// holes is set if log files after the checkpoint are missing. The replay then treats every missing
+	// file as lost data, even one that the cleaner freed on purpose.
 	holes bool
 }
 
@@ -299,8 +299,8 @@ func missingAsCorrupt(err error, name string) error {
 	return err
 }
 
-// restore creates a segment from its saved state, without the blocks of its index leaves. It
-// returns false if the state violates an invariant.
+// restore creates a segment from its state in a checkpoint. The block locations in its index are
+// loaded separately, by leafLoader. restore returns false if the state violates an invariant.
 func (o opener) restore(st *ckpt.Segment, highest format.FileSeq) (*Segment, bool) {
 	g := newSegment(o.store, st.ID, st.Idx)
 	g.mu.promised, g.mu.config, g.mu.applied = st.Promised, st.Config, st.Applied
@@ -398,7 +398,8 @@ func (l *leafLoader) part(p ckpt.Part, want []wantedLeaf) error {
 	return nil
 }
 
-// chunk loads the wanted leaves in [first, first+n) from b, and returns the rest of want.
+// chunk loads the wanted index leaves from b, which holds n leaves of a checkpoint file, starting
+// with number first. It returns the leaves that are still wanted.
 func (l *leafLoader) chunk(name string, b []byte, first, n int, want []wantedLeaf) ([]wantedLeaf, error) {
 	for len(want) > 0 && int(want[0].Saved.At) < first+n {
 		at := want[0].Saved

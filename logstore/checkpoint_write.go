@@ -293,7 +293,7 @@ func (c *snapshot) addSegment(g *Segment, rewrite map[ckpt.Generation]bool) {
 	})
 }
 
-// thaw ends copy-on-write for the leaves in c.frozen[:upTo] that were written since the last call.
+// thaw ends copy-on-write for the index leaves in c.frozen[:upTo], which are now written.
 func (c *snapshot) thaw(upTo int) {
 	for ; c.written < upTo; c.written++ {
 		f := &c.frozen[c.written]
@@ -324,8 +324,8 @@ func (c *snapshot) abandon() {
 	}
 }
 
-// state returns what a checkpoint saves of f, except each segment's LSN range in f. Those are
-// fetched later, and may then include newer records, which a replay harmlessly adds again.
+// state returns what a checkpoint saves about log file f, except each segment's LSN range in it.
+// The ranges are read later, so they may include newer records, which a replay harmlessly re-adds.
 func (f *logFile) state() ckpt.File {
 	f.mu.RLock()
 	defer f.mu.RUnlock()

@@ -17,8 +17,8 @@ import (
 type checkpointer struct {
 	store *Store
 	wake  signal // check whether a checkpoint is due
-	// urgent interrupts the current pause. skipPauses skips all pauses until a checkpoint is
-	// durable.
+	// Checkpoints are paced, to leave the disk to clients. urgent interrupts the current pause, and
+	// skipPauses skips all pauses until a checkpoint is durable.
 	urgent     signal
 	skipPauses atomic.Bool
 	// onDurable is called after each checkpoint, on the goroutine that took it.
@@ -98,7 +98,6 @@ func pauseBetweenWrites(leaves int) time.Duration {
 	return min(ckptPause, ckptMaxPacing/time.Duration(1+leaves/ckpt.LeavesPerWrite))
 }
 
-// pause pauses between two writes. It returns false if stop is closed.
 func (c *checkpointer) pause(d time.Duration, stop <-chan struct{}) bool {
 	if c.skipPauses.Load() {
 		return !stopped(stop)
@@ -196,8 +195,8 @@ func (c *checkpointer) due() bool {
 	return checkpointDue(logged, least, s.ckpt.cost())
 }
 
-// checkpointEvery returns the minimum amount to log between two checkpoints, for a store that may
-// use limit bytes. It depends on the limit because files after the last checkpoint cannot be freed.
+// checkpointEvery returns the minimum amount to log between two checkpoints, for a store of limit
+// bytes. A small store needs them more often, as a log file can be freed only after a checkpoint.
 func checkpointEvery(file, limit block.ByteCount) block.ByteCount {
 	return max(file, min(limit/32, 256*block.MiB))
 }

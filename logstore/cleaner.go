@@ -38,13 +38,13 @@ type cleaner struct {
 		sync.Mutex
 		dropped []*Segment // dropped segments whose blocks still count as live
 		retired []*logFile // freed files without readers
-		// returning counts the files that have been freed but are not spares yet.
+		// returning counts the log files that have been freed, but are not yet available for reuse.
 		returning int
 		room      reclaim.Room // as of the last call to updateRoom
 	}
 }
 
-// emptiedFile is a file that no index points to and no replay reads.
+// emptiedFile is a log file that can be freed: it has no live blocks, and a checkpoint covers it.
 type emptiedFile struct {
 	file   *logFile
 	survey *survey
@@ -61,7 +61,7 @@ const (
 	// cleanRetry is the delay before retrying on a disk that is too full to clean, unless a file
 	// becomes free first.
 	cleanRetry = time.Second
-	// cleanPollSlow is the polling interval at all other times.
+	// cleanPollSlow is the cleaner's polling interval while it is not waiting for anything.
 	cleanPollSlow = 10 * time.Second
 )
 
@@ -162,10 +162,10 @@ func (c *cleaner) releaseDropped() {
 	}
 }
 
-// freeable reports whether f may be freed once it is empty: it takes no more batches, and no replay
-// reads it. A file is not cleaned before then either, because its blocks may still be overwritten
-// in the meantime. The newest cold file is always kept, even if it is torn, because it shows where
-// the cold log ends.
+// freeable reports whether log file f may be freed once it is empty: it takes no more batches, and
+// a checkpoint covers it, so no replay reads it. Cleaning waits for that too, since f's blocks may
+// be overwritten meanwhile and need no move. The newest file of the cleaner's own output log is
+// always kept, even if it is torn, because it shows where that log ends.
 func (c *cleaner) freeable(f *logFile) bool {
 	return f.sealed.Load() && f.header.Seq != c.cold.last && (c.store.ckpt.covers(f) || mutant.On(mutant.FreeBeforeCheckpoint))
 }

@@ -14,13 +14,14 @@ import (
 // survey lists the contents of a log file that must be preserved when the file is freed.
 type survey struct {
 	moves []move
-	// tombstones holds the ZERO, TRIM, EPOCH_OPEN and HYDRATE records, and the COPYs of zeroes.
+	// tombstones holds the file's records that have no payload but affect the index: ZERO, TRIM,
+	// EPOCH_OPEN, HYDRATE, and COPY of zeroes.
 	tombstones []item
-	// segments is the set of segments with records in the file, and configs the set of those with a
-	// CONFIG.
+	// segments is the set of segments with records in the file, and configs is the set of those with a
+	// CONFIG record in it.
 	segments, configs map[*Segment]bool
-	// drops lists the dropped segments and frees the freed files, by number. seals holds the SEAL
-	// records, which say where files ended.
+	// drops, frees and seals come from the file's DROP, FREE and SEAL records. They name deleted
+	// segments, freed log files, and the pages at which log files ended.
 	drops []format.SegIndex
 	frees []format.FileSeq
 	seals []format.Descriptor
@@ -193,9 +194,9 @@ func appendMove(g *Segment, moves []move, r format.Logged, at format.Location, f
 
 // If a batch header is unreadable, the indexes still locate the batch's live blocks, as long as the
 // store stays open or a checkpoint covers the batch. So the cleaner empties that file first, going
-// by the indexes, and logs again whatever else the batch may have held. It cannot repeat a lost
-// TRIM, so an index rebuilt from the log alone could bring trimmed data back. It therefore logs a
-// HYDRATE record, which makes such a rebuild restart the segment empty (rebuild.reset).
+// by the indexes, and logs again any other records that the batch may have held. A lost TRIM cannot
+// be re-created, so an index rebuilt from the log alone could bring trimmed data back. To prevent
+// that, the cleaner logs a HYDRATE record, at which a rebuild empties the segment (rebuild.reset).
 
 // salvageOne empties a file in which a scrub has found a damaged batch header. It returns false if
 // no such file can be emptied now.
@@ -238,7 +239,7 @@ func (f *logFile) isBroken() bool {
 	return len(f.mu.broken) > 0
 }
 
-// salvage adds to the survey of f whatever may have been in the ranges that cannot be decoded.
+// salvage adds to v, the list of what to preserve from f, all that its undecodable pages may hold.
 func (s *Store) salvage(v *survey, f *logFile, lost []ckpt.Gap) {
 	if len(lost) == 0 {
 		return
@@ -270,10 +271,10 @@ func (s *Store) salvage(v *survey, f *logFile, lost []ckpt.Gap) {
 	}
 }
 
-// salvageMoves appends moves for the segment's blocks in the lost ranges of f. The index keeps no
-// LSN for a version at or below the floor (the oldest readable LSN), so such a block gets the
-// highest LSN that it can have (L8). Encrypted blocks have lost their cipher metadata, so they are
-// marked as damaged, to be repaired from peers.
+// salvageMoves appends a move for each of the segment's live blocks in the page ranges of f whose
+// batch headers are lost. The index keeps no LSN for a version at or below the floor (the oldest
+// readable LSN), so such a block gets the highest LSN that it can have (L8). An encrypted block's
+// nonce and tag were in the header, so it is marked as damaged, to be repaired from peers.
 func (g *Segment) salvageMoves(moves []move, f *logFile, lost []ckpt.Gap) []move {
 	bad := make(map[block.Index]format.Location)
 	defer func() {

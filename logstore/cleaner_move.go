@@ -12,7 +12,7 @@ import (
 const (
 	// moveSpan is the number of pages that the cleaner reads at once, bypassing the page cache.
 	moveSpan = 256
-	// readAhead is the number of such reads in flight.
+	// readAhead is the number of reads that the cleaner keeps in flight.
 	readAhead = 3
 	// moveGap is the longest range of dead pages that one read spans.
 	moveGap = 16

@@ -7,7 +7,7 @@ import (
 )
 
 // coldBatch limits the payload of one write by the cleaner, so that a client's flush does not wait
-// long for it. It is as many separately moved blocks as two header pages can describe.
+// long behind it. With one record per block, the batch's header then fits in two pages.
 const coldBatch = coldBatchBlocks * format.PageSize
 
 const (
@@ -17,8 +17,8 @@ const (
 	coldBatchBlocks = (coldHeaderPages*format.PageSize - format.BatchHeaderSize) / (format.DescriptorSize + format.SumSize + format.SourceSize)
 )
 
-// coldBlocks returns how many blocks fit in a cold file of h's length and format if each is moved
-// separately. Each then needs a descriptor in its batch header and another in the footer.
+// coldBlocks returns how many blocks fit in a file of the cleaner's output log with header h, in
+// the worst case: one record per block, each described in its batch header and in the footer.
 func coldBlocks(h *format.FileHeader) int {
 	header := format.PageNo(coldHeaderPages)
 	if h.Seals() {
@@ -46,10 +46,10 @@ type coldLog struct {
 	last  format.FileSeq // number of the newest cold file, or 0
 	next  format.BatchSeq
 	batch batch
-	// moving is how often the blocks now being moved have been moved, including this time. The next
-	// cold file is meant for blocks with that count.
+	// moving is how many times the cleaner has moved the blocks that it is moving now, including this
+	// time. The next output file is meant for blocks with that count.
 	moving reclaim.Moves
-	// needsSyncMark is set if writeSyncMark has not run since the last write.
+	// needsSyncMark is set until a SYNCMARK record follows the last write, to prove it was durable.
 	needsSyncMark bool
 }
 
@@ -125,7 +125,7 @@ func (c *coldLog) apply() {
 	c.store.setApplied(&c.store.mu.applied.Cold, h, c.next-1)
 }
 
-// applyReloc applies a record of the cold log if it is a RELOC.
+// applyReloc points the index at the blocks' new location, if d records a move by the cleaner.
 func (g *Segment) applyReloc(d *format.Descriptor, to format.Location) {
 	if d.Type != format.TypeReloc {
 		return
@@ -182,7 +182,7 @@ func (c *coldLog) openFileMoves() reclaim.Moves {
 	return c.head.file.moved
 }
 
-// fits returns how many of the moved blocks in it fit in the rest of the file, or 0 if all do.
+// fits returns how many of the item's moved blocks fit in the rest of the file, or 0 if all do.
 func (c *coldLog) fits(it *item) int {
 	header := 1 + format.PageNo(it.d.Size()/format.PageSize) // the header may grow by this many pages
 	left := c.head.room() - min(c.head.room(), c.batch.pages()+header)
@@ -203,7 +203,7 @@ func (it *item) slice(from, to int) item {
 	return c
 }
 
-// writeSyncMark appends an empty record, which proves that the moves were durable (trap T14).
+// writeSyncMark appends an empty record, so a replay knows that earlier batches were durable (T14).
 func (c *coldLog) writeSyncMark() error {
 	if err := c.add(item{d: format.Descriptor{Type: format.TypeSyncMark}}); err != nil {
 		return err

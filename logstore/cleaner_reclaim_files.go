@@ -9,10 +9,10 @@ import (
 )
 
 // copyTombstones copies a file's tombstones (records without data, such as TRIMs) to the cleaner's
-// output log, in case the index must be rebuilt without a checkpoint. One above the segment's floor
-// (oldest readable LSN) is needed because the next record links to it. One below is needed while
-// other files hold older records, which would bring wiped data back (trap T20). A HYDRATE is kept
-// forever; see rebuild.reset.
+// output log, in case the index must be rebuilt without a checkpoint. A tombstone above its
+// segment's oldest readable LSN is needed because the next record links to it. A lower one is
+// needed while other files hold older records, which would bring wiped data back (trap T20). A
+// HYDRATE record, which marks a bulk copy from peers, is kept forever; see rebuild.reset.
 func (c *cleaner) copyTombstones(v *survey, f *logFile) error {
 	settled := make(map[*Segment]settledPart, len(v.segments))
 	for g := range v.segments {
@@ -56,11 +56,11 @@ func settledPartOf(g *Segment) settledPart {
 	return settledPart{g.mu.index.Chain.Floor(), g.mu.index.Opens}
 }
 
-// has reports whether the record at l is at or below the floor, and no EPOCH_OPEN has annulled it.
+// has reports whether the record at l is final: at or below the floor, and not on a discarded fork.
 func (p settledPart) has(l block.LSN) bool { return l <= p.floor && !index.Annulled(p.opens, l) }
 
-// covered reports whether a later ZERO or TRIM wipes every block that v.tombstones[i] wipes. That
-// is true for most of those that an earlier cleaning has copied.
+// covered reports whether the record v.tombstones[i] is redundant, because a later ZERO or TRIM
+// wipes all its blocks. That is true of most tombstones that an earlier cleaning has copied.
 func (v *survey) covered(i int, p settledPart) bool {
 	m := &v.tombstones[i]
 	if !m.d.Wipes() {
@@ -86,13 +86,13 @@ func (c *cleaner) oldestElsewhere(g *Segment, f *logFile) block.LSN {
 	return min(coming, there)
 }
 
-// free logs again what the emptied files held that still matters (see relog), logs a FREE record
-// for each, and removes them from the store. It returns false if they must wait, because a segment
-// was dropped in the meantime or there is no room.
+// free removes the emptied log files from the store, after logging again their records that still
+// matter (see relog) and a FREE record for each. It returns false if the files must wait, because a
+// segment was dropped in the meantime or there is no room.
 //
-// The checkpoint may still point into these files, but a later record moves or replaces each such
-// block: those records were durable before the index reflected them, and the STATUS record logged
-// here puts the oldest readable LSN at or above all discarded versions.
+// The last checkpoint may still point into these files. That is safe, because a durable later
+// record moves or replaces each such block, and the STATUS record logged here raises the segment's
+// oldest readable LSN so that no read can ask for a discarded version.
 func (c *cleaner) free() bool {
 	if len(c.emptied) == 0 {
 		return true
@@ -116,13 +116,13 @@ func (c *cleaner) free() bool {
 	return true
 }
 
-// relog returns the records that must be logged before a file is freed:
+// relog returns the records that must be logged before the log file e is freed:
 //
-//   - the floor and promise of each segment with records in it, and the configurations that it
-//     holds
-//   - its DROPs, while other files have records of the dropped segment
-//   - a SEAL for its predecessor, and the SEALs that it holds for other files
-//   - its FREEs of files that another file names as its predecessor, and its own FREE
+//   - the oldest readable LSN and promised epoch of each segment with records in e (STATUS), and
+//     the segment configurations in e (CONFIG)
+//   - e's records of deleted segments (DROP), while other files have records of those segments
+//   - where e's predecessor ended, and e's records of where other files ended (SEAL)
+//   - a FREE for e, and e's FREEs of files that another file names as its predecessor
 func (c *cleaner) relog(e emptiedFile) (steps []step) {
 	for g := range e.survey.segments {
 		if g.dropped.Load() {
@@ -154,10 +154,10 @@ func (c *cleaner) relog(e emptiedFile) (steps []step) {
 	return steps
 }
 
-// freeRecord returns a FREE for log file n, as of this batch. So that a later loss can be detected,
-// the record states what must exist from now on: the last batch of the cold log, which holds the
-// moved blocks, and the number of remaining files. The record is built while the cleaner waits for
-// this batch, so neither log can roll over in the meantime.
+// freeRecord returns the FREE record that marks log file n as freed on purpose. So that a later
+// loss can be detected, it states what must exist from now on: the last batch of the cleaner's
+// output log, which holds n's moved blocks, and the number of remaining files. The cleaner is
+// waiting for this record, so neither log can start a new file in the meantime.
 func (w *hotLog) freeRecord(n format.FileSeq) format.Descriptor {
 	files := w.store.files.Load()
 	w.freeing = slices.DeleteFunc(w.freeing, func(f format.FileSeq) bool { return files.find(f) == nil })

@@ -66,14 +66,14 @@ type Config struct {
 	// ReadOnly opens the store for inspection. Nothing is written, and Enqueue fails with kind
 	// ReadOnly.
 	ReadOnly bool
-	// EmptyCopies lets Rebuild proceed even if that leaves some segments empty.
+	// EmptyCopies lets Rebuild re-create the index from the log even if some segments end up empty.
 	EmptyCopies bool
 	// fromLog builds the index from the log alone, ignoring checkpoints. It is for Rebuild.
 	fromLog bool
 	// freeImmediately frees empty files at once, even if there is room. It is for tests.
 	freeImmediately bool
-	// manual keeps the zeroer, cleaner, checkpointer, footerWriter and warmer from running on their
-	// own, and nothing waits for them. It is for tests and for Rebuild.
+	// manual disables the store's background work (zero-filling, cleaning, checkpoints, footers and
+	// cache warming), and all waiting for that work. It is for tests and for Rebuild.
 	manual bool
 	// footerFrom, if not 0, overrides the constant footerFrom. It is for tests with small files.
 	footerFrom format.PageNo

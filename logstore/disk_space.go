@@ -23,10 +23,10 @@ const (
 	// SpaceWarn starts at 80 % live. Cleaning now costs more than the writes that it makes room
 	// for, and the operator should be warned.
 	SpaceWarn
-	// SpaceFull starts at 90 % live. The layer that accepts client writes should refuse them. The
-	// log still takes them as long as there are free files beyond the reserve. A record that
-	// already has an LSN must find room, because a later trim that frees space takes effect only
-	// once all records before it are stored.
+	// SpaceFull starts at 90 % live data. Upper layers should now refuse new client writes. The log
+	// itself still accepts records while it has free files beyond the reserve: a write that already
+	// has an LSN must be stored, because a later trim that would free space takes effect only once all
+	// records before it are present.
 	SpaceFull
 )
 
@@ -42,10 +42,10 @@ func (l SpaceLevel) String() string {
 // spaceLimits holds the percentage of live bytes at which each level starts.
 type spaceLimits [SpaceFull + 1]block.ByteCount
 
-// limitsOf returns the limits of a store that should accept new segments up to the given
-// percentage, where 0 means unset. The store never refuses segments below 75 %, because the cluster
-// may have assigned some to this disk before the setting was lowered. It always refuses them from
-// SpaceWarn on.
+// limitsOf returns the fill levels, in percent, at which each SpaceLevel starts. segments is the
+// configured level at which new segments are refused, or 0 if unset. It is clamped to between 75 %
+// and SpaceWarn. The lower bound exists because the cluster may have assigned segments to this disk
+// before the setting was lowered.
 func limitsOf(segments uint32) spaceLimits {
 	l := spaceLimits{SpaceNoSegments: 75, SpaceWarn: 80, SpaceFull: 90}
 	l[SpaceNoSegments] = min(max(block.ByteCount(segments), l[SpaceNoSegments]), l[SpaceWarn])
@@ -69,13 +69,13 @@ type Space struct {
 	Live block.ByteCount
 	// Dead is the size of what was written and is no longer needed, including headers.
 	Dead block.ByteCount
-	// Reserved is kept for the cleaner and for records without payload. It is the space reserve
-	// plus the open cold file.
+	// Reserved is kept for the cleaner and for records without payload, such as trims. It is the last
+	// few free log files, plus the file that the cleaner is moving blocks into.
 	Reserved block.ByteCount
 	// Free can be written without cleaning.
 	Free block.ByteCount
-	// Room reports whether records with payload may take another log file. Free does not show this,
-	// because it includes the unused ends of files.
+	// Room reports whether another whole log file is available for records with payload. A nonzero
+	// Free does not imply that, because Free includes the unused ends of files.
 	Room  bool
 	Level SpaceLevel
 	// PlaceUpTo is the percentage of live bytes up to which new segments are accepted.
@@ -86,8 +86,8 @@ type Space struct {
 	Crowded    bool
 }
 
-// A small store is full earlier, because cleaning needs a few files without live data to keep up
-// with overwrites. A store of about 35 files or more still has enough such files at 90 % live.
+// A small store counts as full below the usual 90 % of live data, because cleaning needs a few log
+// files' worth of slack to keep up with overwrites. From about 35 files on, 10 % is enough.
 const (
 	fullSlack  = 3  // files
 	fullLowest = 85 // percent; the lowest limit, however few files there are
@@ -132,7 +132,7 @@ func (s *Space) applyIndexLimit(was SpaceLevel, index, limit block.ByteCount, li
 	}
 }
 
-// writerClass is the class of a writer that asks for a log file.
+// writerClass is the kind of record that needs a new log file. It decides who may use the reserve.
 type writerClass uint8
 
 const (
@@ -203,13 +203,13 @@ func (s *Store) Space() Space {
 	return sp
 }
 
-// liveCounts counts the live blocks of each log file: each block's version as of its segment's
-// floor (the oldest readable LSN), and the blocks of all records above the floor, whether on the
-// chain or off it. No index points to any other block, so a file with a count of zero is needed
-// only by reads in progress.
+// liveCounts counts the live blocks of each log file. Those are the block versions that are current
+// at their segment's floor (the oldest readable LSN), and the blocks of all later records, even
+// ones that reads cannot see. No index points to any other block, so a file with a count of zero is
+// needed only by reads in progress.
 //
 // Invariant: logFile.live is the number of references that all indexes hold to the file's blocks. A
-// version on the chain counts once, although both its record and its block's version list have its
+// visible version counts once, although both its record and its block's version list have its
 // location. Counts change under the lock of the index that holds the references.
 type liveCounts struct {
 	files *atomic.Pointer[fileTable]
@@ -218,8 +218,8 @@ type liveCounts struct {
 	memory atomic.Int64
 }
 
-// indexAccounts connects one index to the liveCounts. It caches the last file, because adjacent
-// blocks are usually in the same one. The index's lock guards it.
+// indexAccounts updates the per-file counts of live blocks for one segment's index, whose lock
+// guards it. It caches the last file, because adjacent blocks are usually in the same one.
 type indexAccounts struct {
 	counts *liveCounts
 	last   *logFile

@@ -93,11 +93,11 @@ type Ticket struct {
 	steps []step
 	one   [1]step         // backing array for the common case of one step
 	bytes block.ByteCount // total payload
-	// housekeeping marks the cleaner's records, which are valid anywhere in the log.
+	// housekeeping is set for the cleaner's records, which may overtake others in the queue.
 	housekeeping bool
 
-	// at is the next record to write: record at.rec of steps[at.step]. from is the value that at
-	// had before the current batch.
+	// at is the ticket's next record to write: record at.rec of steps[at.step]. from is where at stood
+	// before the current batch, so that it can be rewound if the batch must be retried.
 	at, from struct{ step, rec int }
 
 	// These fields are guarded by store.mu. err is the result once done is set. Wait creates wake
@@ -187,7 +187,7 @@ func (g *Segment) EnqueuePromise(e block.VolumeEpoch) *Ticket {
 	return g.store.Enqueue([]Op{{Segment: g, Promise: e}})
 }
 
-// EnqueueConfig is Store.Enqueue for one configuration.
+// EnqueueConfig is Store.Enqueue for one record that replaces the segment's opaque configuration.
 func (g *Segment) EnqueueConfig(config []byte) *Ticket {
 	if config == nil {
 		config = []byte{}

@@ -133,14 +133,14 @@ type head struct {
 	writer   vfs.File
 	next     format.PageNo // where the next batch goes
 	lastPage format.PageNo // where the last batch of this file starts, or 0
-	// reserved is set if the file came from the space reserve. Client records are refused until
-	// other files are free again.
+	// reserved is set if the file is one of the last free files, which clients may not use. Client
+	// records are then refused until other files are free again.
 	reserved bool
 	footer   footerBuilder // batch headers, for the footer
 }
 
-// room returns the number of pages left for batches. In a file without batches, none are set aside
-// for the footer.
+// room returns the number of pages left for batches, after setting some aside for the file's
+// footer. None are set aside while the file is still empty.
 func (h *head) room() format.PageNo {
 	if h.file == nil {
 		return 0
@@ -196,7 +196,7 @@ func (a *allocator) fullError(free int) error {
 		a.dir, free, a.fileSize)
 }
 
-// admit returns nil if a writer of the given class may append to h.
+// admit returns an error if a client would append to h while only reserved space is left.
 func (a *allocator) admit(h *head, class writerClass) error {
 	if !h.reserved || class != classClient {
 		return nil
@@ -334,7 +334,7 @@ func (a *allocator) returnSpare(name string) {
 	a.mu.spares = append(a.mu.spares, name)
 }
 
-// setNext makes b the file that is prepared in advance.
+// setNext records b as the preallocated file that the log will use when it next rolls over.
 func (a *allocator) setNext(b *newFile) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -403,7 +403,7 @@ func (a *allocator) prepare() (made bool, err error) {
 	return true, nil
 }
 
-// activate turns b into a log file with header h.
+// activate opens or creates the unused file b, writes the header h, and gives it a log file's name.
 func (a *allocator) activate(b newFile, h format.FileHeader) (hd head, err error) {
 	name, full := b.name, path.Join(a.dir, b.name)
 	mode := vfs.ReadWrite | a.mode

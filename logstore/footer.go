@@ -64,7 +64,7 @@ func (a *allocator) newFooterBuilder(from, file format.PageNo) footerBuilder {
 	return footerBuilder{from: from, none: file < a.footerFrom}
 }
 
-// size returns the total size of the headers, with an estimate for those not yet read.
+// size returns the bytes of batch headers for the footer, estimating those not yet read from disk.
 func (fb *footerBuilder) size() int {
 	return len(fb.p) + int(fb.from-min(fb.from, format.HeaderCopies))*headerBytesPerPage
 }
@@ -175,8 +175,8 @@ func (w *footerWriter) write(t pendingFooter, stop <-chan struct{}) {
 	}
 }
 
-// sealLast makes sure that the log's last closed file gets its footer, even if the power failed
-// before that was written. The footer may be the only evidence that another file follows.
+// sealLast queues the log's last closed file to get its footer (a copy of its batch headers), in
+// case a power failure prevented that. The footer may be the only sign that a later file exists.
 func (o opener) sealLast() {
 	if o.store.hot.head.file == nil {
 		return // the disk is full, so there is no next file yet
@@ -185,8 +185,8 @@ func (o opener) sealLast() {
 		if f.header.Kind != format.Hot || !f.sealed.Load() {
 			continue
 		}
-		// A file without known batches is not in the checkpoint and was not replayed. It has been
-		// freed, but a crash prevented its rename.
+		// Skip a file without known batches, which is neither in the checkpoint nor replayed: the cleaner
+		// freed it, but a crash came before it was renamed for reuse.
 		if end := format.PageNo(f.end.Load()); end > format.HeaderCopies {
 			o.store.footerWriter.add(f, o.store.allocator.newFooterBuilder(end, f.header.Pages))
 		}

@@ -80,8 +80,8 @@ const (
 	StaleCopyCounts     Mutant = "stale-copy-counts"      // the copies in a stale directory count for data (D3)
 	ClonedNodeTakesOver Mutant = "cloned-node-takes-over" // a copy of a node's directory replaces the node while it is running (D4)
 	EpochShared         Mutant = "epoch-shared"           // a gateway continues although another one writes under its epoch (D10)
-	// OldConnectionAccepted: a segment accepts a writer's messages on a connection older than the one that
-	// carried its last JOIN (D11).
+	// OldConnectionAccepted: a segment accepts a gateway's messages on an old connection, after the
+	// gateway has sent JOIN on a newer one (D11).
 	OldConnectionAccepted   Mutant = "old-connection-accepted"
 	ForkUnchecked           Mutant = "fork-unchecked"             // a directory that lacks the daemon's last registered start is accepted (D2)
 	OpenWithoutAllSurvivors Mutant = "open-without-all-survivors" // a group that continues without its lost copies opens with only a quorum of the survivors (R30)
@@ -268,56 +268,56 @@ func OfStaleState() []Mutant {
 	}
 }
 
-// Masked lists the mutants whose rule is backed up by a second rule. Breaking only one of the two
-// harms no simulator run, or barely one in ten thousand, so the rule's own tests must detect these
-// mutants. Each comment says what else would have to go wrong.
+// Masked lists the mutants (deliberate bugs) that a second safeguard hides. They harm at most about
+// one simulator run in ten thousand, so the broken rule's own tests must detect them. The comment
+// on each names the safeguard, or says what else would have to go wrong to cause harm.
 func Masked() []Mutant {
 	return []Mutant{
-		// Two of the four segments that promised the epoch (D1) must forget the promise, while the
+		// Harmful only if two of the four segments that accepted a new epoch (D1) forget it, while the
 		// old gateway is still running but cannot reach the metadata service.
 		VolatilePromise,
-		// Records from a peer are linked by LSN, and count only once they are acknowledged in the
-		// current epoch.
+		// Masked because records from a peer are linked by LSN, and count toward a quorum only once they
+		// are acknowledged in the current epoch.
 		SendIgnoresPromise,
 		AcceptAfterFence,
-		// The fence needs three copies of the old set, so one of them must also be damaged.
+		// Masked because fencing needs three copies of the old quorum set, unless one is damaged.
 		UnhydratedCounts,
-		// The next gateway has the highest epoch and continues from the highest end of the log, so
-		// a copy must be queried before then (0 of 6,000 runs).
+		// Harmful only if a copy is queried before the next gateway writes, because that gateway
+		// continues the log from its highest end, in the highest epoch (0 of 6,000 runs).
 		HighestChild,
-		// The fence needs two of the four copies, so two of them must lag, and a copy in the dropped
-		// zone must be damaged.
+		// Fencing needs two of the four copies that remain after a zone is dropped. So this is harmful
+		// only if two of them lag, and a copy in the dropped zone is damaged.
 		RecoveryTrustsSmallerSet,
-		// The sync point is never below what its writer has committed, and each epoch has one
-		// writer.
+		// Masked because each epoch has one writer, and the sync point (the LSN that a new quorum set
+		// must reach) is never below what that writer has committed.
 		SyncPointBeforeInstall,
 		OldMembershipAccepted,
-		// Only the writer finishes a membership change, and it needs proof to do so.
+		// Masked because only the gateway finishes a membership change, and needs proof to do so.
 		ChangeInRecovery,
-		// A fenced writer never learns of new segments (R3).
+		// Masked because a fenced gateway never learns of new segments (R3).
 		CreateSegmentUnchecked,
-		// The old gateway must be partitioned off with the removed segment, and all other segments
-		// must be fenced within the 2.2 s in which that gateway can still read.
+		// Harmful only if the old gateway is partitioned off together with the removed segment, and all
+		// other segments are fenced within the 2.2 s in which that gateway can still read.
 		NoWaitAfterCancel,
-		// Peers and gateways send the version that was requested.
+		// Masked because peers and gateways send only the requested version of a block.
 		RepairWithWrongVersion,
-		// The floor (the oldest readable LSN) must rise just before the hydration's first record is
-		// durable, and the segment must be replayed from before that record (1 run in 20,000).
+		// Harmful only if the oldest readable LSN rises just before the first record of a hydration (a
+		// bulk copy from peers) is durable, and a replay starts before that record (1 in 20,000).
 		FloorRisesDuringHydration,
-		// A peer must die after sending a leaf's last byte but before the leaf is durable, the next
-		// peer must have an older version of the leaf, and the log records must be gone (1 run in
-		// 8,000).
+		// Harmful only if a peer dies after sending a whole leaf (2 MiB of blocks) but before it is
+		// durable, the next peer has an older version of the leaf, and the peers' logs no longer have the
+		// records in between (1 run in 8,000).
 		OverwrittenLeafKeepsLSN,
-		// The log records between the lowest and the highest LSN at which leaves were copied must
-		// be gone.
+		// Harmful only if leaves (2 MiB of blocks each) were copied from peers as of different LSNs, and
+		// the log records between those LSNs are gone.
 		RewoundLeafKeepsLSN,
-		// Two hydrations must copy the same amount, and disk damage must destroy the end of one and
-		// all but the end of the other (1 run in 100,000).
+		// Harmful only if two hydrations (bulk copies from peers) copy the same amount, and disk damage
+		// destroys the end of one and all but the end of the other (1 run in 100,000).
 		AbandonedHydrationCounts,
-		// A second hydration must copy the leaves that the first left outdated, and disk damage
-		// must hit only the first hydration's data (1 run in 200,000).
+		// Harmful only if a second hydration (a bulk copy from peers) copies just what the first left
+		// outdated, and disk damage hits only the first one's data (1 run in 200,000).
 		LostHydrationIgnored,
-		// In the simulator, the log of a forked directory is always shorter too.
+		// Masked in the simulator, where a cloned data directory also has too short a log.
 		ForkUnchecked,
 	}
 }
@@ -379,7 +379,7 @@ func OfBackupModel() []Mutant {
 	}
 }
 
-// OfAvailability lists the mutants of the L and U rules.
+// OfAvailability lists the mutants of the rules on availability (L) and on revoking access (U).
 func OfAvailability() []Mutant {
 	return []Mutant{
 		NoRelay, RepairByChecksumOnly, AssumeLSNOnChain, TrustIgnoresNonVoters, CloseOnQueue, OneVolumeFirst,

@@ -46,7 +46,7 @@ func growthLimit(v *metadata.Volume) block.ByteCount {
 	return min(v.MaxSize, v.MayHave/block.MiB*block.MiB)
 }
 
-// ApplyQuotas sets MayHave in each volume from its owner's quota.
+// ApplyQuotas sets each volume's MayHave, the largest size that its owner's quota allows.
 func ApplyQuotas(volumes []metadata.Volume, quotas []metadata.Quota) {
 	left := make(map[metadata.Owner]block.ByteCount)
 	for _, q := range quotas {

@@ -52,9 +52,9 @@ func (r *round) reviewChanges() {
 	}
 }
 
-// noteBlocking records advice on how to cancel a membership change that the operator began, and
-// that waits for a lost node. Until the change is canceled the group can begin no other, so none of
-// its lost copies is rebuilt.
+// noteBlocking tells the operator how to cancel a manually begun membership change whose new copy
+// is on a lost node. A group can have only one change at a time, so none of its lost copies can be
+// rebuilt until that change is canceled.
 func (r *round) noteBlocking(v *Volume, pg *metadata.PGConfig) {
 	if !r.targetLost(pg, setOf(pg.Sets[1])&^setOf(pg.Sets[0])) {
 		return
@@ -150,9 +150,9 @@ func (r *round) targetLost(pg *metadata.PGConfig, joining copySet) bool {
 	return false
 }
 
-// shouldRetarget reports whether a replacement should restart on another node. That is the case if
-// it is stuck or its target's disk is full, and another node can take the copy. The current target
-// then becomes the last choice.
+// shouldRetarget reports whether the replacement of a copy should restart on another node. It
+// should if it is stuck or its target's disk is full, and another node can take the copy. The
+// current target is then marked as stalled, so that it is chosen again only as a last resort.
 func (r *round) shouldRetarget(v *Volume, pg *metadata.PGConfig, stuck bool) bool {
 	leaving, _ := pg.Leaving()
 	joining, _ := pg.Joining()
@@ -209,8 +209,9 @@ type groupHealth struct {
 	// complete are the copies that acknowledge writes (L5). If the gateway has not reported, every
 	// fully built (hydrated) copy on a usable node is assumed to be complete.
 	complete copySet
-	// ready are joining or dropped copies that are not complete, but would acknowledge writes within seconds: their nodes
-	// are usable, have room and have no backlog, and the gateway is not failing to reach them.
+	// ready are the new copies, and those in a dropped zone, that are not complete, but would
+	// acknowledge writes within seconds: their nodes are usable, have room and have no backlog, and
+	// the gateway is not failing to reach them.
 	ready copySet
 }
 
@@ -230,8 +231,8 @@ func (r *round) groupHealth(v *Volume, pg *metadata.PGConfig) groupHealth {
 		case s.Hydrated && (!o.reported || !copySet(lacking).has(i)):
 			o.complete |= 1 << i
 		case s.Hydrated && slices.Contains(pg.Sets[0], i):
-			// A voter that has fallen behind is not ready. A joining copy may be: the report may
-			// predate its catching up.
+			// A fully built copy that lags in the current quorum set is not ready for writes. A new or
+			// dropped copy may be (next case), because the gateway's report may predate its catching up.
 		case !isFull(n) && !r.hasBacklog(s.Node) && !r.w.missedBy(v.Gateway, s.Node, r.now, r.w.times().Fresh):
 			o.ready |= 1 << i
 		}

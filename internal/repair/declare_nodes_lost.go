@@ -69,8 +69,8 @@ func (r *round) reviewNodes() {
 	}
 }
 
-// holdReason returns the reason why a node that failed on its own is not declared lost, or the time left until it
-// will be.
+// holdReason returns why a node is not declared lost yet, or else how long it will be until it is.
+// It applies to a node whose failure was isolated, not part of a wider outage.
 func (r *round) holdReason(n *metadata.Node, m *nodeHistory) (why string, left time.Duration) {
 	switch {
 	case r.rules.RepairAfter == 0:
@@ -89,13 +89,13 @@ func (r *round) holdReason(n *metadata.Node, m *nodeHistory) (why string, left t
 	return "", 0
 }
 
-// forever is the result of correlatedFor for a node that is still unusable.
+// forever is the duration that correlatedFor returns while the other node is still unusable.
 const forever = 1<<63 - 1
 
-// correlatedFor returns how much longer the node m counts as having failed together with the node
-// with, or 0 if it does not. That node still counts for a while after it has come back, because
-// machines take different times to restart after a power failure, and the slowest should not be
-// declared lost for that.
+// correlatedFor returns how much longer the outage of node m counts as correlated with one of
+// another node (with), or 0 if they did not fail together. The correlation lasts for a while after
+// the other node has come back, because machines take different times to restart after a power
+// failure, and the slowest should not be declared lost for that.
 func (r *round) correlatedFor(with, m *nodeHistory) (left time.Duration) {
 	near := r.w.times().Together
 	if with.unusable && (with.since-m.since).Abs() <= near {
@@ -139,9 +139,9 @@ func (r *round) commonCause(n *metadata.Node, m *nodeHistory) string {
 		len(failed), len(all), resumeClause(few))
 }
 
-// resumeClause returns the part of a message that says when the node will be declared lost despite
-// the suspected common cause. That time is known only once other nodes have come back; until then
-// the result is "".
+// resumeClause returns the end of the message about a node that failed together with many others.
+// It says when the node's copies will be rebuilt anyway. That time is known only once some of the
+// others have come back; until then the result is "".
 func resumeClause(left time.Duration) string {
 	if left == forever {
 		return ""

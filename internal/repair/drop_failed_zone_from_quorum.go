@@ -52,9 +52,9 @@ func zonesOf(nodes []metadata.Node) []block.Zone {
 	return slices.Compact(all)
 }
 
-// stayedUnusable reports whether every node of a zone has been unusable for zone-reduce-after.
-// Missing heartbeats alone do not prove that (H7). No probe may recently have reached a node that
-// sends none, and if all nodes send none, a probe of at least one must have failed.
+// stayedUnusable reports whether every node of a zone has been unusable for the setting
+// zone-reduce-after. Missing heartbeats do not prove that (H7), so it returns false if a probe has
+// recently reached a node that is down. If all are down, a probe of one must also have failed.
 func (r *round) stayedUnusable(zone block.Zone) bool {
 	proven, fresh := false, r.now-r.w.reportTTL()
 	for i := range r.nodes {
@@ -122,8 +122,8 @@ func (r *round) restoreZones() {
 	}
 }
 
-// shouldRestore reports whether a reduced group should take back its dropped copies now. The caller
-// has checked that their nodes are usable.
+// shouldRestore reports whether a group that dropped a failed zone should now add that zone's
+// copies back to its quorum set. The caller has checked that their nodes are usable.
 func (r *round) shouldRestore(v *Volume, pg *metadata.PGConfig) bool {
 	o, rest := r.groupHealth(v, pg), setOf(pg.Sets[0])
 	complete := (o.complete & rest).count()
@@ -132,16 +132,16 @@ func (r *round) shouldRestore(v *Volume, pg *metadata.PGConfig) bool {
 	case !o.reported:
 		return false
 	case !o.canWrite(rest):
-		// Writes are already blocked, so nothing may delay the change. A read quorum can finish it
-		// (R29).
+		// The remaining copies cannot accept writes, so add the dropped ones back without delay. A read
+		// quorum of complete copies is enough to finish that change (R29).
 		return complete >= v.Quorum.Of(rest.count()).Read
 	case delayed:
 		return false
 	case complete >= v.Quorum.Write:
 		return true // no write will wait for the returning copies
 	}
-	// Every write will need one of the returning copies, so they must have caught up. A daemon
-	// learns what it lacks only by gossip with its peers, which takes a few rounds.
+	// Once the dropped zone is added back, every write will need one of its copies, so they must have
+	// caught up. Their daemons need a few gossip rounds to learn from peers what they lack.
 	settle := min(gossipRounds*r.w.times().Fresh, r.w.times().Back)
 	for i, s := range pg.Segments {
 		if !rest.has(i) && (!o.ready.has(i) || r.w.usableFor(r.now, s.Node) < settle || r.w.missedBy(v.Gateway, s.Node, r.now, r.w.times().Back)) {
@@ -151,11 +151,11 @@ func (r *round) shouldRestore(v *Volume, pg *metadata.PGConfig) bool {
 	return true
 }
 
-// gossipRounds is how many periods of Times.Fresh a returning node needs to find out what its
-// copies lack. In each gossip round a copy asks one of its five peers. In the worst case two of them
-// are of no use: one is lost, and one is returning too. The copy needs four answers, to learn first
-// a newer epoch and then a log position (pull.Watch). That takes up to seven rounds, and each round
-// may wait for the lost node to time out.
+// gossipRounds is how many periods of Times.Fresh a node that is back from an outage needs to find
+// out what its copies have missed. In each round a copy asks one of its five peers, and in the
+// worst case two are of no use: one is lost, and one is just back too. The copy needs four answers,
+// to learn first a newer epoch and then a log position (pull.Watch). That takes up to seven rounds,
+// and the rest is margin, because each round may wait for the lost node to time out.
 const gossipRounds = 12
 
 // maxReturning limits the copies on one node that rejoin their groups at a time, after their zone

@@ -43,7 +43,6 @@ type disks struct {
 // average copy. Otherwise many nearly empty copies would move to make up for a few full ones.
 const minCopyDivisor = 8
 
-// disks returns the round's disks, which it computes on first use.
 func (r *round) disks() *disks {
 	if r.cachedDisks != nil {
 		return r.cachedDisks
@@ -97,8 +96,8 @@ type mover struct {
 	// allowIncomplete allows the leaving copy to be incomplete, because its disk may be full.
 	allowIncomplete bool
 
-	// ready holds the disks that can give up a copy now. eventually holds those that can do so, but
-	// possibly only after other changes have finished.
+	// ready holds the disks that a copy can be moved off now. eventually holds those that a copy can
+	// be moved off once other membership changes have finished, if not sooner.
 	ready, eventually map[block.NodeID]bool
 	waited            bool         // the disks in ready have been added to eventually
 	marks             *state.Marks // first mark: disks in ready; second mark: busy nodes; nil if out of date
@@ -179,8 +178,8 @@ func (s *mover) volume(v *Volume) {
 	}
 }
 
-// wait records that a group cannot move a copy now, but may later: it adds the disks in ready to
-// eventually. It has to be cheap, because it may be called for most groups.
+// wait records that a group cannot move a copy now, but may later, by adding the current source
+// disks (s.ready) to s.eventually. It must be cheap, because it may be called for most groups.
 func (s *mover) wait() {
 	if !s.waited {
 		maps.Copy(s.eventually, s.ready)

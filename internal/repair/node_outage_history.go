@@ -20,11 +20,12 @@ const flapThreshold = 3
 type Watch struct {
 	// Times defaults to StandardTimes if it is zero.
 	Times Times
-	// Pause, if not nil, is called during a round to let Raft commands be applied, which may change
-	// the committed state. During the call, other goroutines may also call the probe methods of
+	// Pause, if not nil, is called during a planning round to release the caller's locks briefly. Raft
+	// commands may then change the committed state, and other goroutines may call the probe methods in
 	// reachability.go.
 	Pause func()
-	// Usage is optional. Without it no copy is rebuilt in place.
+	// Usage returns how much of a volume a node stores. The planner uses it to find oversized copies
+	// on a full disk, and to rebuild them there to free space. If it is nil, that is skipped.
 	Usage     Usage
 	firstSeen time.Duration // time of the first call of See
 	lastSeen  time.Duration // time of the latest call of See
@@ -66,15 +67,15 @@ type nodeHistory struct {
 	since       time.Duration // start of the current outage, or end of the last one
 	activatedAt time.Duration // when the operator last activated it, so that it keeps its copies
 	outages     []outage      // outages that ended within the last hour
-	// up, boot and zone are the values at the last call of See.
+	// up, boot and zone are the node's state as of the last call of Watch.See, to detect changes.
 	up   bool
 	boot block.Boot
 	zone block.Zone
 	reachability
 	stalled time.Duration // when a change that copied to it was last canceled for lack of progress
-	// rebuilt are the groups whose copies on this node were recently rebuilt in place to free
-	// space, the last one at rebuiltAt. They are not rebuilt again even if the disk refills,
-	// because the peers keep sending trimmed blocks until they can discard those themselves.
+	// rebuilt are the groups whose copies on this node were recently emptied and refilled from peers
+	// to shed trimmed blocks, the last one at rebuiltAt. Doing so again soon would free nothing,
+	// because the peers keep sending trimmed blocks until they can discard them too.
 	rebuilt   []groupID
 	rebuiltAt time.Duration
 	// slowSince is when its flushes began to take too long. The disk counts as slow until slowUntil
@@ -136,8 +137,8 @@ func (w *Watch) See(now time.Duration, nodes []metadata.Node) {
 	w.planProbes(now, nodes)
 }
 
-// Keep records that an operator has activated a node. If the node is unusable, its repair timer
-// restarts. Its earlier restarts and stalls no longer count against it.
+// Keep records that an operator has activated a node. If the node is unusable, the countdown to
+// declaring it lost restarts. Its earlier restarts and stalled copies no longer count against it.
 func (w *Watch) Keep(now time.Duration, id block.NodeID) {
 	if m := w.nodes[id]; m != nil {
 		m.activatedAt, m.stalled = now, never

@@ -247,8 +247,8 @@ type groupScanner struct {
 	pause     func()
 }
 
-// affected yields, in index order, the groups of a volume that have no change in progress, and have
-// a copy on one of the nodes in the first set of m.
+// affected yields, in index order, the groups of a volume that have a copy on a marked node (the
+// first of m's two node sets), and have no membership change in progress.
 func (gs groupScanner) affected(id block.VolumeID, m state.Marks) iter.Seq[state.Seen] {
 	return func(yield func(state.Seen) bool) {
 		if on, _ := gs.committed.Of(id).On(&m); on == 0 {
@@ -260,8 +260,8 @@ func (gs groupScanner) affected(id block.VolumeID, m state.Marks) iter.Seq[state
 	}
 }
 
-// returned yields the groups of a volume that can add back the copies of a dropped zone, because
-// all those copies are on nodes in the first set of there.
+// returned yields the groups of a volume that have dropped a failed zone and can add it back,
+// because all their dropped copies are on marked nodes (the first node set of the argument there).
 func (gs groupScanner) returned(id block.VolumeID, there state.Marks) iter.Seq[block.PGIndex] {
 	return func(yield func(block.PGIndex) bool) {
 		for from, more := block.PGIndex(0), true; more; gs.pause() {

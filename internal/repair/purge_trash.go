@@ -14,8 +14,8 @@ const (
 	// warnPercent and refusePercent are the fill levels, in percent, at which a daemon warns and at
 	// which it refuses data.
 	warnPercent, refusePercent = 85, 90
-	// minPurgeGain is the least that a purge must free, in percent of a disk, for the daemon to report a
-	// lower fullness.
+	// minPurgeGain is the least that purging the trash must free, in percent of a disk, before the
+	// disk's daemon reports a lower fill level.
 	minPurgeGain = 2
 )
 
@@ -32,8 +32,8 @@ type Trash struct {
 	// Crowded are the disks that are too full, and that neither moves nor rebuilds relieve. See
 	// Plan.Crowded.
 	Crowded []block.NodeID
-	// Dropping are the nodes that have yet to drop copies. They are about to gain space, so nothing
-	// is purged for them.
+	// Dropping are the full nodes that have yet to delete copies that are no longer needed. They are
+	// about to gain space, so no volume is purged for their sake.
 	Dropping []block.NodeID
 }
 
@@ -81,8 +81,8 @@ func (t *Trash) Purge() (Purge, bool) {
 	return Purge{}, false
 }
 
-// RoomComes reports whether a disk that is too full for new groups is about to gain space by
-// dropping copies.
+// RoomComes reports whether a disk that is too full for new groups is about to gain space, because
+// its daemon has yet to delete copies that are no longer needed.
 func (t *Trash) RoomComes() bool {
 	return slices.ContainsFunc(t.Nodes, func(n metadata.Node) bool {
 		return n.Usable() && placement.Full(n) && slices.Contains(t.Dropping, n.ID)
@@ -141,8 +141,8 @@ func shrink(n *metadata.Node, bytes float64) {
 	}
 }
 
-// fillPercent returns how full a disk is, in percent, by the leader's measure or by its daemon's,
-// whichever is higher.
+// fillPercent returns how full a disk is, in percent: the higher of usedPercent and the measure
+// that its daemon uses, which is live data as a share of the unreserved capacity.
 func fillPercent(n *metadata.Node) float64 {
 	usable := n.Capacity - min(n.Capacity, n.Health.Reserved)
 	return max(usedPercent(n), 100*float64(n.Live)/float64(max(usable, 1)))

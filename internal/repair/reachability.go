@@ -35,8 +35,8 @@ type reachability struct {
 
 var untried = reachability{reached: never, missed: never, firstMiss: never, lastMiss: never}
 
-// unreachable reports whether every probe of the node has failed for a whole period. A period is
-// long enough for any prober that can reach the node to have reported so.
+// unreachable reports whether every probe of the node has failed for at least period. The caller
+// must choose a period in which any daemon or gateway that can reach the node would have said so.
 func (r *reachability) unreachable(now, period time.Duration) bool {
 	return r.firstMiss != never && now-r.firstMiss >= period && now-r.lastMiss < 2*period
 }
@@ -58,7 +58,7 @@ func (w *Watch) updateReachability(now time.Duration, n *metadata.Node, m *nodeH
 	n.Unreachable = n.Up && m.unreachable(now, w.reportTTL()) && !mutant.On(mutant.PlaceOnUnreachable)
 }
 
-// planProbes decides which nodes probers are asked about until the next call of See.
+// planProbes decides which nodes the daemons and gateways probe until the next call of See.
 func (w *Watch) planProbes(now time.Duration, nodes []metadata.Node) {
 	w.suspects, w.due = nil, nil
 	fresh := w.times().Fresh
@@ -174,8 +174,8 @@ func (w *Watch) missedBy(gateway metadata.GatewayID, node block.NodeID, now, per
 	return missed && now-at < period
 }
 
-// NoteReach sets Untried and Missed in the candidate nodes for a new group that the given gateway
-// has asked for.
+// NoteReach annotates the candidate nodes for a gateway's new group. It sets Untried if no probe
+// has confirmed that the node accepts connections, and Missed if the gateway failed to reach it.
 func (w *Watch) NoteReach(now time.Duration, gateway metadata.GatewayID, nodes []metadata.Node) {
 	if mutant.On(mutant.PlaceOnUnreachable) {
 		return

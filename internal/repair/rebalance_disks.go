@@ -63,9 +63,9 @@ func (d *disks) extremes() (most, least map[block.Zone]float64) {
 	return most, least
 }
 
-// unavailableNode returns a message naming a node that rebalancing has to wait for, or "" if all nodes are
-// available. A node without copies is never declared lost, so the wait for such a node is limited
-// to an hour.
+// unavailableNode returns a message naming a node that rebalancing has to wait for, or "" if there
+// is none. Rebalancing waits at most an hour for an unusable node without copies, because such a
+// node is never declared lost, so the wait might otherwise never end.
 func (r *round) unavailableNode() string {
 	for i := range r.nodes {
 		n := &r.nodes[i]
@@ -140,9 +140,9 @@ const (
 	// changeOverhead is the fixed time that one membership change takes, apart from copying.
 	idleCopyRate   = 256 * block.MiB
 	changeOverhead = 2 * time.Second
-	// copyTolerance is used when a disk's surplus or deficit is converted to a number of copies. A
-	// remainder that is this fraction short of a whole copy is rounded up, because disks differ in
-	// size.
+	// copyTolerance is the rounding margin when a disk's distance from its zone's mean fill level is
+	// converted to a number of copies to move. For example, 2.9 copies count as 3, because disks
+	// differ in size.
 	copyTolerance = 0.1
 )
 

@@ -234,8 +234,8 @@ func (r *round) safeToReplace(v *Volume, pg *metadata.PGConfig, at int, lacking 
 	return complete >= v.Quorum.Of(vote).Write && (!pg.Reduced() || pg.Out(at))
 }
 
-// maxRebuildPercent is how full a rebuild may make a disk, in percent, when no disk is below the
-// usual limit (H30).
+// maxRebuildPercent is how full, in percent, a replacement copy may make its target disk. It
+// applies only if no disk could take the copy and still have room for new groups (H30).
 const maxRebuildPercent = warnPercent
 
 // canReceive reports whether a node may receive copies at all.
@@ -252,9 +252,9 @@ func (r *round) steady(id block.NodeID) bool {
 	return !m.flaps() && m.stalled <= r.now-r.w.times().Falls
 }
 
-// target picks at random the node that receives a copy of a group, among those that have room for
-// it (L9). It returns no node if the best candidates are busy. If there are no candidates, it also
-// returns the reason.
+// target picks at random a node with room for the replacement of the copy leaving (L9). It returns
+// no node if the best candidates are all receiving as many copies as they may. If there are no
+// candidates at all, it also returns the reason.
 func (r *round) target(v *Volume, from *metadata.Node, pg *metadata.PGConfig, leaving metadata.Segment, rng *prng) (to block.NodeID, why reason) {
 	if r.takers == nil {
 		r.takers = placement.NewTakers(r.nodes, r.canReceive)

@@ -23,9 +23,9 @@ type Writer struct {
 	// Silent is the time since the writer last renewed its lease, or else since this leader took
 	// over.
 	Silent time.Duration
-	// Opening is set while another process is being granted the volume's next epoch.
+	// Opening is set while the leader is letting another process open the volume.
 	Opening bool
-	// Heard is set if a segment daemon accepted a message of this epoch within HeardFor.
+	// Heard is set if a segment daemon accepted a message from this writer in the last HeardFor.
 	Heard bool
 	// Confirmed is set if the writer enforces the current access list, and no write of a removed
 	// client is outstanding.
@@ -57,7 +57,7 @@ func RevocationPending(v *metadata.Volume, w Writer) bool {
 	case v.Access == nil, v.Access.Epoch == 0, v.Clean:
 		return false
 	case v.State == metadata.Closed:
-		// The volume was closed without its gateway, or before earlier gateways were fenced.
+		// The close was unclean, so a gateway that was never fenced may still be writing.
 		return !mutant.On(mutant.UncleanTrusted)
 	case v.State != metadata.Open:
 		return true

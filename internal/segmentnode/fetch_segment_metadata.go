@@ -12,8 +12,8 @@ import (
 	"github.com/sextantdisk/sextant/segmentd/segment"
 )
 
-// volumeCache caches answers from the metadata service: volumes whose descriptors have not changed
-// since they were fetched, and whether the cluster version supports segment descriptors.
+// volumeCache caches answers from the metadata service for building segment descriptors (the
+// metadata stored with each segment): volumes, and whether the cluster supports descriptors.
 type volumeCache struct {
 	mu      sync.Mutex
 	volumes map[block.VolumeID]metadata.Volume
@@ -108,9 +108,9 @@ func (*Registry) Whole(card segment.Card) (complete segment.Card, marked bool) {
 	return segment.Card{Text: string(text), Member: card.Member}, false
 }
 
-// highestPosition returns the highest metadata log position in the daemon's segment descriptors.
-// The position that the data directory stores separately is saved only once a minute, so it may be
-// outdated after a power failure.
+// highestPosition returns the highest position in the metadata service's Raft log that appears in
+// the descriptors stored with this daemon's segments. The daemon also saves that position
+// separately, but only once a minute, so that value may be outdated after a power failure.
 func highestPosition(reg *segmentd.Registration) (at metadata.Position) {
 	if reg.Copies == nil {
 		return at
@@ -130,9 +130,9 @@ func highestPosition(reg *segmentd.Registration) (at metadata.Position) {
 // inventoryTimeout bounds how long a daemon spends reporting its segments.
 const inventoryTimeout = 5 * time.Second
 
-// sendInventory sends the list of this daemon's segments to a metadata member that is recovering
-// lost metadata. why is the error of the call that found no leader. sendInventory returns why, or
-// its own error if the list cannot be sent.
+// sendInventory sends the list of this daemon's segments to a metadata member that is rebuilding
+// lost metadata from such lists. It is called after a request found no leader, and why is that
+// request's error. It returns why, or its own error if the list cannot be sent.
 func (r *Registry) sendInventory(ctx context.Context, id segmentd.Identity, length block.LogLength,
 	copies func() ([]segmentd.ListedCopy, error), why error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inventoryTimeout)

@@ -27,8 +27,8 @@ type RepairWorker interface {
 type Registry struct {
 	Client *metadata.Client
 	Worker RepairWorker
-	// Awaited, if not nil, is called when this daemon has contacted the metadata service, but the
-	// service is still waiting for segment daemons.
+	// Awaited, if not nil, is called if registration is held up because the metadata service is
+	// waiting for enough segment daemons to start, as it does after a cluster-wide power failure.
 	Awaited func(segmentd.Registration)
 
 	cache volumeCache

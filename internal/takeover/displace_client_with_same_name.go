@@ -39,8 +39,8 @@ func Check(holder, asker Party, volume, name string) error {
 const (
 	// Window is how long a displacement is remembered.
 	Window = time.Minute
-	// limit is the number of displacements after which the holder can no longer be displaced. It is
-	// even, so of two competing clients the first one keeps the volume.
+	// limit is how often clients of one name may take a volume from each other before further
+	// takeovers are refused. It is even, so of two competing clients the first keeps the volume.
 	limit = 2
 )
 
@@ -66,8 +66,8 @@ func (h *History) Contested(now time.Time) bool {
 	return h.count >= limit && now.Sub(h.last) < Window
 }
 
-// Refuse returns the error, of kind Held, for a client that asks for a contested name. It restarts
-// the window, so a client that keeps retrying stays refused.
+// Refuse returns the error, of kind Held, for a client that may not displace another of the same
+// name (see Contested). It restarts Window, so a client that keeps retrying stays refused.
 func (h *History) Refuse(now time.Time, volume, name, holderAddress string) error {
 	h.last = now
 	return block.Errorf(block.Held, "two clients use volume %s under the name %s and keep displacing each other; "+

@@ -111,7 +111,8 @@ func (f *fields) takeClock(hour, minute, second, fraction, meridiem string) bool
 	return f.hour < 24 && f.minute < 60 && f.second < 60 && setOnce(&f.hasClock, true)
 }
 
-// takeOffset accepts the same offset twice: Go prints "+0400 +04" for a zone without an abbreviation.
+// takeOffset records a UTC offset, and reports whether it is valid. The same offset may appear
+// twice, because Go prints "+0400 +04" for a zone without an abbreviation.
 func (f *fields) takeOffset(sign string, hours, minutes int) bool {
 	seconds := (hours*60 + minutes) * 60
 	if sign == "-" {

@@ -53,7 +53,7 @@ func ParseSince(s string, now time.Time) (time.Time, error) {
 	return now.Add(-age), nil
 }
 
-// zoneOf returns now's zone. The time package silently uses UTC if it cannot load the zone in TZ.
+// zoneOf returns now's time zone. For the local zone, it checks that TZ names a known one.
 func zoneOf(now time.Time) zone {
 	if now.Location() != time.Local {
 		return zone{location: now.Location()}
@@ -175,7 +175,7 @@ func candidates(wall time.Time, location *time.Location) (earlier, later time.Ti
 	return earlier, later
 }
 
-// shows reports whether clocks in t's zone show wall at t.
+// shows reports whether, at the instant t, clocks in t's zone read the wall-clock time wall.
 func shows(t, wall time.Time) bool {
 	_, offset := t.Zone()
 	return t.Add(time.Duration(offset) * time.Second).Equal(wall)

@@ -24,7 +24,7 @@ func loadZone(name string) zone {
 	return zone{location: location}
 }
 
-// localZone checks the location that the time package has chosen for the value of TZ.
+// localZone returns the zone chosen, with an error if Go fell back to UTC because tz is unknown.
 func localZone(chosen *time.Location, tz string) zone {
 	if tz = strings.TrimPrefix(tz, ":"); chosen.String() == "UTC" && tz != "" && tz != "UTC" && tz != "UTC0" {
 		return zone{time.UTC, fmt.Errorf("TZ=%s is not a known time zone: correct it, or %s", tz, zoneAdvice)}

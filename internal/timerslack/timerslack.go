@@ -54,8 +54,8 @@ const (
 	// spareThreads is the number of threads to create in advance. When all threads are in system
 	// calls, the monitor creates another, which would inherit its wide slack.
 	spareThreads = 16
-	// narrow makes narrowRounds attempts, because an attempt misses any thread that is asleep while
-	// looking for work. That thread is awake by the next attempt.
+	// narrowRounds is how often narrow tries to restore the threads' timer slack. An attempt misses
+	// any thread that is asleep while looking for work, but that thread is awake by the next.
 	narrowRounds = 2
 	roundPause   = 5 * time.Millisecond
 )

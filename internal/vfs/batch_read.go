@@ -19,7 +19,7 @@ type Span struct {
 	// N and Err are the result, as returned by ReadvAt.
 	N   int
 	Err error
-	// open is File, or the underlying file if File is pooled. It is nil except during the read.
+	// open is the file to read: s.File, or its underlying file if pooled. It is nil between reads.
 	open File
 }
 

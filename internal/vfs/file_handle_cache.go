@@ -61,7 +61,7 @@ type pooled struct {
 	lruEntry int          // index in pool.open; guarded by the pool's lock
 }
 
-// Values of pooled.passes, for a file whose mode includes Direct.
+// Whether a pooled file that was opened with Direct really bypasses the page cache (pooled.passes).
 const (
 	cacheUnknown int32 = iota
 	cacheBypassed
@@ -178,7 +178,6 @@ func (p *Pool) OpenFile(name string, mode Mode) (File, error) {
 	}
 }
 
-// with calls fn with the open file.
 func (f *pooled) with(fn func(File) error) error {
 	file, err := f.hold(true)
 	if err != nil {

@@ -52,9 +52,9 @@ type Comparison struct {
 	// Told, if not nil, reports progress. It is called each time a copy returns digests, with the
 	// number of bytes that they cover. It may be called from several goroutines.
 	Told func(more block.ByteCount)
-	// Deep makes the copies read and hash their data. Otherwise they compare checksums, which
-	// different versions of a block may share (rule L8). Reading a whole group takes too long for
-	// one LSN, so each 64 MiB is compared at its own LSN, and Run returns the last.
+	// Deep makes the copies read and hash their data, instead of comparing stored checksums, which two
+	// versions of a block may share (L8). One LSN does not stay readable long enough to read a whole
+	// group, so each 64 MiB is compared as of its own LSN, and Run returns the last such LSN.
 	Deep bool
 }
 
@@ -108,7 +108,7 @@ func (q *Comparison) commonLSN(copies []Copy) (at block.LSN, err error) {
 // copy's oldest readable LSN past the LSN being compared.
 const deepTries = 50
 
-// collectDeep collects the digests for m at a fresh LSN, and returns that LSN.
+// collectDeep collects the digests that m requests, as of the copies' common LSN, which it returns.
 func (q *Comparison) collectDeep(links []*Conn, copies []Copy, m wire.Digest) (at block.LSN, err error) {
 	for try := 1; ; try++ {
 		forEachCopy(copies, func(i int, c *Copy) {
@@ -201,8 +201,8 @@ func (c *Copy) queryPosition(l *Conn) error {
 	return nil
 }
 
-// digestsPerRequest is the number of leaves per request (1 GiB). It is small enough for the reply to
-// arrive well before the timeout.
+// digestsPerRequest is how many digests, of 2 MiB of data each, one request asks for (1 GiB). It is
+// small enough for the reply to arrive well before the timeout.
 const digestsPerRequest = 512
 
 func (p *Conn) digests(m wire.Digest) ([]wire.LeafDigest, error) {

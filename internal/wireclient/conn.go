@@ -238,10 +238,10 @@ func (p *Conn) Place() wire.Place {
 	return wire.Place{Volume: p.Ident.Volume, PG: p.Ident.PG, Segment: p.Ident.Segment}
 }
 
-// Quote makes later requests carry the peer's membership epoch, if that is higher than ours, so that
-// the peer does not refuse them. Ours is behind while our segment is dropped from its group (R29), or
-// until a gateway tells it of a change. This is safe because fetching data commits nothing: it is
-// enough that both segments have accepted the same volume epoch (R20).
+// Quote makes later requests carry the peer's membership epoch, if it is higher than the local
+// segment's, so that the peer does not refuse them. The local epoch lags while the segment is
+// dropped from its group (R29), or until a gateway announces a change. This is safe because a fetch
+// commits nothing: it needs only both segments to have accepted one volume epoch (R20).
 func (p *Conn) Quote(s *wire.Stand) { p.Ident.Member = max(p.Ident.Member, s.Member) }
 
 // Stands receives the reply to a STANDING request for n segments.

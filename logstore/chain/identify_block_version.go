@@ -9,10 +9,10 @@ import (
 // range of LSNs throughout which that version was current (rule L8). A checksum
 // cannot do that, because different versions may have the same one.
 type Span struct {
-	// Since is the start of the range. Since and At are committed, so they are on the chain of
-	// every copy whose floor (oldest readable LSN) has passed them.
+	// Since is the first LSN of the range. If it is not zero, Since and At are committed, so every
+	// copy whose floor (oldest readable LSN) has passed them has applied both records.
 	//
-	// Zero means that the range is At alone, and that the record at At may have been annulled.
+	// Zero means that the range is At alone, and that a later gateway may have discarded that record.
 	Since block.LSN
 	// At is the end of the range.
 	At block.LSN
@@ -24,22 +24,22 @@ func RecordSpan(l block.LSN) Span { return Span{At: l} }
 // CommittedSpan identifies the version that is current at the committed LSN l.
 func CommittedSpan(l block.LSN) Span { return Span{Since: l, At: l} }
 
-// SettledSpan identifies a version that is current from the LSN since up to the floor (the oldest
-// readable LSN). For a block that was copied from a peer, since may be above the floor.
+// SettledSpan identifies a block version that is current from the LSN since up to the floor (the
+// oldest readable LSN). For a block that was copied from a peer, since may be above the floor.
 func SettledSpan(since, floor block.LSN) Span { return Span{Since: since, At: max(since, floor)} }
 
 // A Match says where a copy finds the version that a Span identifies.
 type Match struct {
 	// At is the LSN at which to look the block up.
 	At block.LSN
-	// exact is set if At may lie on an annulled branch. The version found then matches only if its
-	// own LSN is At.
+	// exact is set if the record at At may have been annulled (discarded by a later gateway). The
+	// block version that the lookup finds then matches only if its own LSN is At.
 	exact bool
 }
 
-// Accepts reports whether the version found at m.At is the one that was asked for. since is the LSN
-// from which the found version is known to be current. The check is needed because below the floor
-// (the oldest readable LSN) the index holds only the latest version, which may be newer than m.At.
+// Accepts reports whether the block version that a lookup at m.At found is the requested one. since
+// is the LSN from which that version is known to be current. A lookup can find a version newer than
+// m.At, because below the oldest readable LSN the index keeps only the latest.
 func (m Match) Accepts(since block.LSN) bool {
 	switch {
 	case mutant.On(mutant.RepairByChecksumOnly):
@@ -50,9 +50,9 @@ func (m Match) Accepts(since block.LSN) bool {
 	return since <= m.At
 }
 
-// Match returns the highest LSN of s up to which this chain has every record. It reports false if
-// there is none: the chain lags, or follows another branch. An SCL above s proves nothing, because
-// the SCL may be on a branch that was annulled.
+// Match returns an LSN within s at which this copy can look up the block version that s identifies.
+// It reports false if there is none, because the copy lags or its log has forked. An SCL (highest
+// complete LSN) above s proves nothing, because it may be on a fork that was later discarded.
 func (c *Chain[T]) Match(s Span) (Match, bool) {
 	committed := s.Since != 0
 	switch {
@@ -61,8 +61,8 @@ func (c *Chain[T]) Match(s Span) (Match, bool) {
 	case c.OnPath(s.At):
 		return Match{At: s.At}, true
 	case s.At < c.floor:
-		// The records of one epoch never fork, and the floor is committed. So an LSN below the
-		// floor cannot have been annulled if it is in the floor's epoch.
+		// The floor (oldest readable LSN) is committed, and the records of one epoch never fork. So a
+		// lower LSN in the floor's epoch cannot have been discarded by a later gateway.
 		return Match{At: s.At, exact: !committed && s.At.Epoch() != c.floor.Epoch()}, true
 	case !committed:
 		return Match{}, false

@@ -62,7 +62,7 @@ type Chain[T any] struct {
 	// pending holds the records that lack a predecessor. waiting indexes their LSNs by Prev.
 	pending map[block.LSN]Entry[T]
 	waiting map[block.LSN][]block.LSN
-	// unswept counts the calls to sweepPending since it last searched for unlinkable records.
+	// unswept counts the calls that sweepPending has skipped, to amortize its cost, since it last ran.
 	unswept int
 }
 
@@ -95,8 +95,8 @@ func (c *Chain[T]) Readable(l block.LSN) error {
 // Pending returns the number of records that are waiting for a predecessor.
 func (c *Chain[T]) Pending() int { return len(c.pending) }
 
-// Misses reports whether a record above the SCL is waiting for a missing record at or below l. If
-// that record were present, the SCL might be higher.
+// Misses reports whether a record with an LSN up to l is missing, although a record that follows it
+// has arrived. The gap may be holding back the SCL (the highest complete LSN).
 func (c *Chain[T]) Misses(l block.LSN) bool {
 	if c.Head() == c.SCL() {
 		return false
@@ -225,7 +225,7 @@ func (c *Chain[T]) OffPath(fn func(Entry[T])) {
 	}
 }
 
-// complete reports whether all records from l down to the floor are present.
+// complete reports whether the record at l and all its predecessors are present.
 func (c *Chain[T]) complete(l block.LSN) bool {
 	if _, ok := c.branches[l]; ok {
 		return true
@@ -282,7 +282,7 @@ func (c *Chain[T]) wins(top block.LSN) bool {
 	return i == len(c.Path()) || first.LSN > c.Path()[i].LSN
 }
 
-// adopt makes top, which must be in c.branches, the end of the path.
+// adopt switches c.path to the fork that ends at top. Displaced records go to c.branches.
 func (c *Chain[T]) adopt(top block.LSN, ev Events[T]) {
 	var add []Entry[T]
 	at := top

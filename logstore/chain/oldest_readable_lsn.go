@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// Up to sweepAlways pending records are checked by sweepPending every time the floor (the
-	// oldest readable LSN) rises. With more, the sweep runs once every len/sweepShare rises, so
-	// that the amortized cost of a rise does not depend on how many records are pending.
+	// Each time the floor (the oldest readable LSN) rises, sweepPending discards records whose missing
+	// predecessor can no longer arrive. If n records are waiting and n exceeds sweepAlways, it runs
+	// only once every n/sweepShare rises, so that the amortized cost of a rise is constant.
 	sweepAlways = 64
 	sweepShare  = 16
 )
@@ -74,8 +74,8 @@ func (c *Chain[T]) dropBranches(l block.LSN, ev Events[T]) {
 	}
 }
 
-// descends determines whether the branch that contains the record at forks from c.Path at or above
-// l. It stores the answer in known, for that record and for its predecessors on the branch.
+// descends determines whether the record at LSN at, which is on an abandoned fork, branches off
+// c.Path at or above l. It stores the answer in known, for that record and its fork predecessors.
 func (c *Chain[T]) descends(at, l block.LSN, known map[block.LSN]bool) {
 	var way []block.LSN
 	var verdict bool
@@ -189,7 +189,7 @@ func (c *Chain[T]) Jump(l block.LSN, ev Events[T]) bool {
 	return true
 }
 
-// unlinkAll takes all records off the path, and returns every record of the chain.
+// unlinkAll calls ev.Leave for each visible record, newest first, and returns all records of c.
 func (c *Chain[T]) unlinkAll(ev Events[T]) []Entry[T] {
 	path := c.Path()
 	for i := len(path) - 1; i >= 0; i-- {

@@ -10,12 +10,12 @@ import (
 // manifestMagic begins a manifest.
 const manifestMagic = "SXTCKP\r\n"
 
-// Version is the format version that is written to each manifest. A store refuses a higher one
-// (kind Version), because log files may have been freed that only that checkpoint can replace.
+// Version is the checkpoint format version, which each manifest records. A store refuses a higher
+// one (kind Version) instead of replaying the log, whose older files may have been freed.
 //
-//	1  two alternating manifests, a state, parts with leaves
-//	2  the state of a segment ends with its hydration state
-//	3  the hydration state includes the number of the round
+//	1  two alternating manifests, a state file, and files of index leaves
+//	2  a segment's state ends with the progress of its hydration (bulk copy from peers)
+//	3  that progress includes the number of the hydration round
 const Version = 3
 
 // Generation numbers the checkpoints of a store, and the files of each. A generation is never
@@ -211,7 +211,7 @@ func (m *Manifest) Highest() format.FileSeq {
 	return top
 }
 
-// Behind reports whether the whole log file with header h lies before p's position in its log.
+// Behind reports whether the whole log file with header h precedes the checkpoint position p.
 func (p *Positions) Behind(h *format.FileHeader) bool {
 	if h.Kind == format.Cold {
 		return h.Seq < p.Cold.File

@@ -362,7 +362,7 @@ const LeafSize = blockmap.LeafBytes
 const (
 	// LeavesPerChunk is the number of index leaves in one read: 1.5 MiB.
 	LeavesPerChunk = 256
-	// ChunkSize is the size of such a read in bytes.
+	// ChunkSize is the size in bytes of one read of index leaves from a checkpoint.
 	ChunkSize = LeavesPerChunk * LeafSize
 	// LeavesPerWrite is the number of index leaves in one write: 384 KiB. A checkpoint write of
 	// this size delays a client's flush no longer than another client's write would. Each write

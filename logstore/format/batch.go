@@ -259,7 +259,7 @@ type Frame struct {
 	Seals []block.CipherMeta // cipher metadata of the encrypted records, in order
 }
 
-// Logged is one record of a frame.
+// Logged is one record of a decoded batch.
 type Logged struct {
 	Desc  *Descriptor
 	Sums  []block.Sum        // checksums of its payload
@@ -314,8 +314,8 @@ type FrameID struct {
 	Page  PageNo
 }
 
-// Begun reports whether p starts a frame with this file's nonce, as opposed to a leftover from
-// before the file was recycled.
+// Begun reports whether p starts a batch that was written in this use of the log file. A batch left
+// over from before the file was recycled has a different nonce.
 func (id FrameID) Begun(p []byte) bool {
 	return string(p[:4]) == BatchMagic && (Nonce(binary.LittleEndian.Uint64(p[8:])) == id.Nonce || mutant.On(mutant.StaleFrame))
 }
@@ -382,7 +382,7 @@ func (f *Frame) decodeRecords(p []byte) FrameState {
 	return FrameGood
 }
 
-// Marked reports whether the batch ends with a SYNCMARK.
+// Marked reports whether the batch ends with a SYNCMARK, an empty record that proves durability.
 func (f *Frame) Marked() bool {
 	return len(f.Recs) > 0 && f.Recs[len(f.Recs)-1].Type == TypeSyncMark
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// A restored disk has no trace of the copies that were placed on it since the backup. Likewise, a
-// disk that was down lacks the groups that were first written meanwhile. Its daemon cannot detect
-// either case. So the leader compares the number of copies that each daemon reports (H21) with the
-// number placed on its disk, and asks the daemon which ones are missing (H32).
+// A disk that was restored from a backup lacks the copies placed on it since, and a disk that was
+// down lacks the groups first written meanwhile. The disk's segment daemon cannot detect either
+// case. So the leader compares the number of copies that each daemon reports (H21) with the number
+// placed on its disk and, if there are fewer, asks the daemon which are missing (H32).
 
 // requestMissingChecks asks daemons to find out which copies of idle volumes they lack. Open volumes need no check,
 // because a gateway creates its missing copies itself.
@@ -33,8 +33,8 @@ func (ld *Leader) requestMissingChecks(volumes []repair.Volume) {
 }
 
 // accounted returns how many copies of a volume a node has reported as either present or missing.
-// known is false until the node has sent a full report, or if it has more to report than fits into
-// a heartbeat.
+// known is false until the node has reported its usage of all volumes, and also if its list of
+// missing copies may be incomplete because it did not fit into a heartbeat.
 func (m *memory) accounted(id block.NodeID, v block.VolumeID) (copies int, known bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

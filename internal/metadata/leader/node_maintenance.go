@@ -71,9 +71,9 @@ func (ld *Leader) checkMayStop(id block.NodeID) error {
 	return block.Errorf(block.Held, "node %s may not be stopped now: %s %s too few other copies; %s%s", id, block.Counted(few, "group"), has, first, counted)
 }
 
-// copiesLeft returns how many complete copies a group has outside the lost nodes, and how many it
-// needs to write. During a membership change, it returns the numbers of the quorum set with the
-// smaller margin. A set without a copy on node id is ignored.
+// copiesLeft returns how many complete copies a group has outside the nodes in lost, and how many
+// make a write quorum. It considers only the quorum sets with a copy on node id. A membership
+// change has two sets, old and new, and the numbers are then those of the set with less to spare.
 func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost map[block.NodeID]bool, bad map[block.SegmentID]bool) (whole, needs int) {
 	for _, set := range pg.Sets {
 		there, has := 0, false
@@ -95,8 +95,8 @@ func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost m
 // period, a pause or a volume in the trash is waiting to expire.
 const TickEvery = time.Minute
 
-// advanceTime commits the time that has elapsed since the given time, once it reaches TickEvery
-// (rule H23). It returns the value of since for the next call.
+// advanceTime commits the time elapsed to Raft, once TickEvery has passed after since, so that
+// maintenance, pauses and the trash can expire (H23). It returns since for the next call.
 func (ld *Leader) advanceTime(ctx context.Context, since time.Time) time.Time {
 	runs, now := false, time.Now()
 	ld.fsm.View(func(s *state.State) { runs = s.RunsOut() })

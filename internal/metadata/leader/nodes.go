@@ -61,9 +61,9 @@ func (ld *Leader) RegisterNode(ctx context.Context, r metadata.NodeRegistration)
 	return &pb.RegisterNodeReply{Cluster: metadata.IDToPB(ld.raft.Cluster())}, nil
 }
 
-// precedingSession returns the id of the daemon run that a registration claims to follow: the node's
-// last committed run, if the daemon's directory lists it. If another run is admitted first, this
-// registration is rejected.
+// precedingSession returns the id of the node's last committed session (one run of its daemon), if
+// the registering daemon's data directory lists it as a former session. The registration is
+// conditional on that id, so it is rejected if another run of the daemon is admitted first.
 func (ld *Leader) precedingSession(r metadata.NodeRegistration) (session []byte) {
 	ld.fsm.View(func(st *state.State) {
 		if past, known, err := st.Past(r); err == nil && known && slices.Contains(r.Former, past.Session) {
@@ -74,9 +74,9 @@ func (ld *Leader) precedingSession(r metadata.NodeRegistration) (session []byte)
 }
 
 // checkPast compares a known node's registration with its earlier reports, to detect a rolled-back
-// or cloned disk (D2, D4). It returns a nil reply if the node may register. A daemon from before
-// cluster version 5 is checked only by its boot number, when the registration is applied. Error
-// kinds: those of State.Past; Unavailable: another process is running as the node.
+// or cloned disk (D2, D4). It returns a nil reply if the node may register. A daemon older than
+// cluster version 5 passes here: only its boot number (its count of starts) is checked, later.
+// Error kinds: those of State.Past; Unavailable: another process is running as the node.
 func (ld *Leader) checkPast(ctx context.Context, r metadata.NodeRegistration) (*pb.RegisterNodeReply, error) {
 	if r.Level == 0 {
 		return nil, nil
@@ -152,7 +152,6 @@ func (ld *Leader) Heartbeat(ctx context.Context, h metadata.Heartbeat) (*pb.Hear
 	}, nil
 }
 
-// senderOf finds the node that a heartbeat claims to be from.
 func (ld *Leader) senderOf(h metadata.Heartbeat) (metadata.Node, error) {
 	n, err := ld.node(h.Node)
 	switch {

@@ -49,8 +49,8 @@ func (ld *Leader) OpenVolume(ctx context.Context, t consensus.Term, req *pb.Open
 			return nil, err
 		}
 		waiting := ld.mem.orphans(v, req.GetClient())
-		// Record the lease before proposing the epoch. If two gateways find the volume free at the
-		// same time, the one whose epoch is rejected then sees the other's lease.
+		// Record the lease in memory before proposing the new volume epoch. If two gateways race to open
+		// the volume, the one whose proposal is rejected then sees the other's lease.
 		l := lease{gateway: gateway, epoch: v.Epoch + 1, clients: []string{req.GetClient()}, served: requesterOf(req).served(v)}
 		_ = ld.viewBackup(func(b backupView) error { // fails only without backup records
 			l.epoch = b.env.Ledger.NextEpoch(v.ID, v.Epoch)
@@ -183,9 +183,9 @@ func (ld *Leader) NoteAttached(ctx context.Context, req *pb.NoteAttachedRequest)
 	return err
 }
 
-// attached returns the clients that may reconnect to a volume that was just opened. An older
-// gateway does not report when other clients start to write, so for such a gateway attached revokes
-// all attachments.
+// attached returns the clients that may reconnect to a newly opened volume and keep their caches. A
+// gateway older than state.AttachedLevel does not report when another client starts to write, which
+// would make those caches stale. For such a gateway the list is therefore cleared.
 func (ld *Leader) attached(ctx context.Context, v metadata.Volume, level uint32) ([]metadata.Attachment, error) {
 	var all []metadata.Attachment
 	ld.fsm.View(func(st *state.State) { all = st.Of(v.ID).Attached() })
@@ -199,10 +199,10 @@ func (ld *Leader) attached(ctx context.Context, v metadata.Volume, level uint32)
 	return none, err
 }
 
-// attachmentList returns the attachment list (the clients that may reconnect) that a gateway gets
-// with a new access list (U6). The caller must have read attached together with v. Below
-// state.RevocationLevel it returns nil: those cluster versions accept outdated updates of the list,
-// so the gateway's own list may be newer.
+// attachmentList returns the clients that may reconnect to v, which its gateway is sent along with
+// a new access list (U6). The caller must have read attached and v from the same state. It returns
+// nil if the cluster version is below state.RevocationLevel: such a cluster accepts outdated
+// updates of the attachment list, so the gateway's own list may be newer than the cluster's.
 func (ld *Leader) attachmentList(v metadata.Volume, attached []metadata.Attachment) *pb.Roll {
 	if ld.fsm.Level() < state.RevocationLevel {
 		return nil

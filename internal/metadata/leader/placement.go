@@ -28,10 +28,10 @@ func (p *pendingPlacements) reset() {
 	p.segments = make(map[block.NodeID]int)
 }
 
-// choose calls fn with the nodes that read returns, after adding the pending segments to their
-// counts. The chosen nodes stay pending until the caller calls placed. read runs under the lock.
-// Otherwise another placement could be applied and leave the pending counts just after read, and
-// would be missing from both.
+// choose calls fn to pick nodes among those that read returns, whose segment counts it first raises
+// by the placements that are proposed but not yet applied. The choice counts as such a pending
+// placement until the caller calls placed. read runs under p.mu: otherwise a placement applied just
+// after read would be neither in read's result nor still pending.
 func (p *pendingPlacements) choose(read func() []metadata.Node,
 	fn func([]metadata.Node) ([]block.NodeID, error)) (chosen []block.NodeID, placed func(), err error) {
 	p.mu.Lock()
@@ -103,17 +103,16 @@ func (ld *Leader) PlaceGroup(ctx context.Context, id block.VolumeID, epoch block
 	return r.PG, err
 }
 
-// newSegment returns a segment with a new id on the given node.
 func newSegment(node block.NodeID) *pb.PlacedSegment {
 	return &pb.PlacedSegment{Id: metadata.IDToPB(metadata.NewSegmentID()), Node: string(node)}
 }
 
-// misplacedMax bounds the number of groups that one lease renewal may send back for a new choice of
-// nodes.
+// misplacedMax bounds the number of groups that the reply to one lease renewal may tell a gateway
+// to abandon, so that they can be placed on other nodes.
 const misplacedMax = 64
 
-// misplaced returns the new groups that a volume's gateway cannot open on their nodes, if better
-// nodes are available (L6).
+// misplaced returns a volume's newly placed groups that its gateway has failed to open because too
+// many of their nodes may be unreachable, provided that better nodes are available (L6).
 func (ld *Leader) misplaced(v *metadata.Volume, lacking *metadata.Lacking) (all []*pb.PGMembership) {
 	if lacking == nil || ld.fsm.Level() < state.OneStepLevel || ld.mem.justElected() {
 		return nil
@@ -146,9 +145,9 @@ func (ld *Leader) misplaced(v *metadata.Volume, lacking *metadata.Lacking) (all 
 	return all
 }
 
-// PlaceAgain chooses new nodes for a group that its gateway has abandoned without opening it. If no
-// nodes can be chosen, the group stays where it is, at a new membership epoch, which lets the
-// gateway resume opening it.
+// PlaceAgain chooses other nodes for a new group that the gateway has given up trying to open. If
+// no nodes can be chosen, the group keeps its nodes but gets a new membership epoch, which lets the
+// gateway try again.
 func (ld *Leader) PlaceAgain(ctx context.Context, id block.VolumeID, req *pb.EnsurePGRequest) (metadata.PGConfig, error) {
 	if err := ld.fsm.RequireLevel("placing a group again", state.OneStepLevel); err != nil {
 		return metadata.PGConfig{}, err
@@ -226,12 +225,11 @@ func (ld *Leader) Group(nameOrID string, index block.PGIndex) (v metadata.Volume
 	return v, pg, err
 }
 
-// QuoteGroup identifies a group together with the epochs at which the proposer read it (R23).
+// QuoteGroup names a group in a command, which then applies only at v's and pg's epochs (R23).
 func QuoteGroup(v metadata.Volume, pg metadata.PGConfig) *pb.GroupChange {
 	return &pb.GroupChange{Volume: metadata.IDToPB(v.ID), Epoch: uint32(v.Epoch), Pg: uint32(pg.Index), Membership: uint32(pg.Membership)}
 }
 
-// segmentIndex returns the index of a segment in its group, or -1.
 func segmentIndex(pg metadata.PGConfig, id block.SegmentID) int {
 	return slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.ID == id })
 }

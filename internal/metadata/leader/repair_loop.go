@@ -52,7 +52,6 @@ func (rl *repairLoop) pause() {
 	})
 }
 
-// run runs repair rounds until the leadership term ends.
 func (rl *repairLoop) run(ctx context.Context) {
 	clock.Every(ctx, repairEvery, func() {
 		if rl.ld.fsm.Level() >= state.RepairLevel {
@@ -142,8 +141,8 @@ func (rl *repairLoop) propose(ctx context.Context, c *pb.Command) {
 	}
 }
 
-// askGateway records which nodes a gateway reports that it can reach, and returns the nodes that it
-// should report on next (H7, L6).
+// askGateway records a gateway's report of which nodes it can and cannot reach, and returns the
+// nodes that the gateway should probe next (H7, L6).
 func (rl *repairLoop) askGateway(id metadata.GatewayID, said metadata.Reached) []block.NodeID {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
@@ -244,8 +243,8 @@ func (rl *repairLoop) recordShutdown(node block.NodeID) {
 	rl.mu.workers.recordShutdown(node)
 }
 
-// crashedWorkers returns the daemons that died while repairing a volume, if so many died that the
-// volume gets no more repair workers (H4).
+// crashedWorkers returns the segment daemons that died while repairing a volume. It returns them
+// only once so many have died that no further daemon is assigned to the volume (H4).
 func (rl *repairLoop) crashedWorkers(id block.VolumeID) []block.NodeID {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()

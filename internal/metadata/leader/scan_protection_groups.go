@@ -23,8 +23,8 @@ func (ld *Leader) eachGroup(id block.VolumeID, visit func(metadata.PGConfig)) {
 	}
 }
 
-// eachSeen calls visit for every group of a volume that has copies, with the group as bit sets.
-// marks holds two sets of nodes. Seen.Marked and Seen.Noted are the group's copies on each set.
+// eachSeen calls visit for every placed group of a volume. marks holds two sets of nodes, and visit
+// gets the group's copies on each set as a bit mask: Seen.Marked and Seen.Noted, respectively.
 func (ld *Leader) eachSeen(id block.VolumeID, marks *state.Marks, visit func(*state.State, *state.Seen)) {
 	for from, more := block.PGIndex(0), true; more; {
 		ld.fsm.View(func(s *state.State) {
@@ -36,7 +36,6 @@ func (ld *Leader) eachSeen(id block.VolumeID, marks *state.Marks, visit func(*st
 	}
 }
 
-// countMarkedNodes returns how many nodes in each of the two sets in marks have copies of a volume.
 func (ld *Leader) countMarkedNodes(id block.VolumeID, marks *state.Marks) (marked, recorded int) {
 	ld.fsm.View(func(s *state.State) { marked, recorded = s.Of(id).On(marks) })
 	return marked, recorded
@@ -52,8 +51,8 @@ func (ld *Leader) hasCopyOn(id block.VolumeID, kind func(block.NodeID) bool) boo
 	return on > 0
 }
 
-// neededNodes returns the unusable nodes with copies that some group cannot do without. The group's
-// other copies are fewer than a write quorum, so no membership change could begin.
+// neededNodes returns the unusable nodes that must come back, because they hold copies of a group
+// whose usable copies are fewer than a write quorum. Such a group cannot replace any copy.
 func (ld *Leader) neededNodes(nodes []metadata.Node, volumes []metadata.VolumeStatus) map[block.NodeID]bool {
 	lost := make(map[block.NodeID]bool)
 	for _, node := range nodes {

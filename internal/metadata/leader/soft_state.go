@@ -54,7 +54,7 @@ type nodeReport struct {
 	at   time.Time
 	boot block.Boot
 	last metadata.Heartbeat // only partly set after a registration
-	// length is the greatest log length that the daemon has reported since it started.
+	// length is the greatest length of its disk's log that the daemon has reported since it started.
 	length   block.LogLength
 	shutDown bool // it has reported a clean shutdown
 	// rolledBack is set if a gateway has found that the node's disk was rolled back (D6).
@@ -104,7 +104,7 @@ func (m *memory) reset(t consensus.Term) {
 }
 
 // recordHeartbeat records a heartbeat, and returns what is known about the daemon since it started.
-// The node must exist in the committed state, which bounds the table.
+// The caller must have checked that the node is registered, or m.mu.nodes could grow without bound.
 func (m *memory) recordHeartbeat(id block.NodeID, boot block.Boot, usage metadata.Heartbeat) nodeReport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -146,8 +146,8 @@ func (m *memory) recordShutdown(last metadata.Heartbeat) {
 	m.mu.nodes[last.Node] = h
 }
 
-// addHistory adds what this leader has heard from a node to its committed history in past. It returns
-// the time since the node's last heartbeat.
+// addHistory updates past, a node's committed history, from the heartbeats that this leader has
+// received since. It returns the time since the node's last heartbeat.
 func (m *memory) addHistory(id block.NodeID, past *state.Past) (silent time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

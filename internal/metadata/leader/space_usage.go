@@ -25,8 +25,8 @@ type nodeUsage struct {
 	boot block.Boot
 	of   map[block.VolumeID]share
 	down bool
-	// missing counts the copies that the node reports as missing. unsure is set if there may be
-	// more.
+	// missing counts, by volume, the copies that are placed on the node but that it reports it does
+	// not have. unsure is set if that report may be incomplete.
 	missing map[block.VolumeID]int
 	unsure  bool
 }

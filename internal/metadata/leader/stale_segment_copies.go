@@ -15,9 +15,9 @@ import (
 // This file evaluates what copies report about themselves. For an open volume, the gateway reports
 // the state of the copies. Without a gateway, their own reports are the only source.
 
-// countUnsureCopies counts, for each node, the copies that may lack acknowledged data. For each volume, it
-// finds the groups that have too few other copies. It ignores copies that no longer belong to a
-// group, which a rolled-back directory may contain.
+// countUnsureCopies fills in a status: for each node, how many copies may lack acknowledged data,
+// and for each volume, which groups have too few trustworthy copies. It ignores copies that no
+// longer belong to their group, which a daemon may report if its data directory was rolled back.
 func (ld *Leader) countUnsureCopies(nodes []metadata.Node, volumes []metadata.VolumeStatus, missing map[block.SegmentID]bool) {
 	at := make(map[block.VolumeID]int)
 	for i := range volumes {
@@ -73,8 +73,8 @@ func isStale(r *metadata.SegmentReport) bool {
 	return r.State == metadata.ReportDoubted || r.State == metadata.ReportDamaged
 }
 
-// stuck reports whether fewer than a read quorum of a group's copies are not stale. Such a group
-// cannot be opened even if all those copies are up.
+// stuck reports whether a group has so many stale copies that the rest are not a read quorum. A
+// gateway cannot open such a group, even if all the rest are up.
 func stuck(pg metadata.PGConfig, q metadata.Quorum, stale map[block.SegmentID]bool) bool {
 	for _, set := range pg.Sets {
 		whole := 0
@@ -160,9 +160,9 @@ func (ld *Leader) TrustGroup(ctx context.Context, id block.VolumeID, req *pb.Tru
 	scl := block.LSN(req.GetScl())
 	dropsCopies := len(req.GetLost()) > 0 || len(req.GetVoters()) > 0
 	settles := dropsCopies || scl < pg.Reached || pg.GivenUp > 0
-	// A request with a membership epoch comes from metadata.PlanTrust, which names the lost copies if
-	// the quorum set lacks any. If it names none, the next gateway can still fence every copy in the
-	// set, and must do so (R30).
+	// A request with a membership epoch was built by metadata.PlanTrust, which names any lost copies.
+	// If it names none, every copy in the quorum set can still be fenced, so keep any requirement that
+	// the next gateway fence them all (R30).
 	keepFence := req.GetMembership() > 0 && !dropsCopies
 	switch {
 	case !placed:
@@ -191,9 +191,9 @@ type groupKey struct {
 	pg     block.PGIndex
 }
 
-// volumesWithStaleCopies returns the idle volumes that have stale or missing copies. Only a process
-// that has the volume open can repair such copies, so the volumes need a repair worker (H32). A
-// volume is left out if the worker could not open all of the affected groups.
+// volumesWithStaleCopies returns the volumes that have stale or missing copies and that no process
+// has open. They need a repair worker to open them, because only a volume's writer can repair its
+// copies (H32). It omits a volume if an affected group has too few good copies up to be opened.
 func (ld *Leader) volumesWithStaleCopies(nodes []metadata.Node, volumes []repair.Volume) (all []block.VolumeID) {
 	idle := make(map[block.VolumeID]bool)
 	for i := range volumes {

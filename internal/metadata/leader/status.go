@@ -86,11 +86,11 @@ func truncateLists(volumes []metadata.VolumeStatus) {
 	}
 }
 
-// Status suggests a command only after checking it against the committed state (L9). Package advice
-// turns the result into text.
+// This file finds the commands that `sextant status` suggests to the operator. Each is first
+// checked against the committed state, so that it would work (L9). Package advice words them.
 
-// setRemedies sets Remedies for each volume of a status. The caller must have called setStanding
-// first.
+// setRemedies records, for each volume in st, which operator commands would help it. The caller
+// must first have called setStanding, which computes how many more failures each volume tolerates.
 func (ld *Leader) setRemedies(st *metadata.Status) {
 	if ld.mem.justElected() {
 		return
@@ -135,8 +135,8 @@ func mayBeginChange(s *state.State, id block.VolumeID, pg block.PGIndex) bool {
 	return err == nil || errors.Is(err, block.Held) || mutant.On(mutant.AdviceUnchecked)
 }
 
-// findBlockedGroups finds the groups of a volume that lack a write quorum or have dropped a zone,
-// and records possible remedies in vs. marks must mark the unusable nodes.
+// findBlockedGroups finds a volume's groups that lack a write quorum or have dropped a failed zone
+// from their quorum set, and fills in vs.Remedies. marks must hold the unusable nodes.
 func (ld *Leader) findBlockedGroups(vs *metadata.VolumeStatus, marks *state.Marks, unusable map[block.NodeID]block.Zone) {
 	v, r := &vs.Volume, &vs.Remedies
 	r.Restore = vs.ReducedTotal > 0
@@ -173,10 +173,10 @@ func (ld *Leader) findBlockedGroups(vs *metadata.VolumeStatus, marks *state.Mark
 	slices.Sort(r.Lost)
 }
 
-// reducible reports whether dropping a zone would help a volume. Every group with copies in the
-// zone must have dropped it already, or be able to drop it and then write, and at least one group
-// must not have dropped it yet. marks holds two sets of nodes: the zone's nodes, and the other
-// unusable nodes.
+// reducible reports whether it would help a volume to drop a failed zone from its groups' quorum
+// sets. That is so if some groups with copies in the zone have not dropped it yet, and each of them
+// could drop it and then write. marks holds two sets of nodes: the zone's nodes, and all unusable
+// nodes.
 func (ld *Leader) reducible(v *metadata.Volume, marks *state.Marks) bool {
 	if on, _ := ld.countMarkedNodes(v.ID, marks); on == 0 {
 		return false

@@ -18,14 +18,13 @@ import (
 // trashEvery is how often the leader checks for deleted volumes to purge.
 const trashEvery = time.Second
 
-// runTrash calls EmptyTrash periodically until the leadership term ends.
 func (ld *Leader) runTrash(ctx context.Context) {
 	clock.Every(ctx, trashEvery, func() { ld.EmptyTrash(ctx) })
 }
 
 // EmptyTrash purges the deleted volumes that have expired, or else one whose space is needed (H24,
-// L9). wanted lists the quorums for which a caller needs a new group now. It reports whether full
-// disks are about to get room.
+// L9). wanted has the quorum settings of any new groups that the caller is waiting to place.
+// EmptyTrash reports whether full disks are about to gain free space.
 func (ld *Leader) EmptyTrash(ctx context.Context, wanted ...metadata.Quorum) (makesRoom bool) {
 	t := repair.Trash{Nodes: ld.Nodes(false), Usage: ld.repair.usage, Quorums: wanted, Crowded: ld.repair.crowded()}
 	var others int
@@ -62,7 +61,7 @@ func (ld *Leader) EmptyTrash(ctx context.Context, wanted ...metadata.Quorum) (ma
 	return makesRoom
 }
 
-// heardAll reports whether every node that may have room has had time to report to this leader.
+// heardAll reports whether every node has sent this leader a heartbeat, or has had time to do so.
 func (ld *Leader) heardAll(nodes []metadata.Node) bool {
 	return !ld.mem.justElected() || !slices.ContainsFunc(nodes, func(n metadata.Node) bool { return !n.Heard })
 }

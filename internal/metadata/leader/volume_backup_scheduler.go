@@ -34,7 +34,7 @@ func (s *schedule) reset() {
 	s.scheduler = nil
 }
 
-// backupView is the scheduler together with the state, as of one Raft index.
+// backupView is the backup scheduler with the cluster's committed state, as of one Raft index.
 type backupView struct {
 	*ledger.Scheduler
 	env   *ledger.Env
@@ -89,9 +89,9 @@ func (ld *Leader) proposeBackup(ctx context.Context, op *backuppb.Op, event *pb.
 	return err
 }
 
-// TickBackup commits the backup's date, the heads (newest restore points) that gateways have
-// reported, and the deletions that are due. Unless force is set, it does so only when the
-// scheduler's interval has passed.
+// TickBackup commits the backup's periodic update: the current time, the newest restore points that
+// gateways have reported, and the deletions that are due. Unless force is set, it does so only when
+// the backup scheduler's interval has passed.
 func (ld *Leader) TickBackup(ctx context.Context, force bool) error {
 	var op *backuppb.Op
 	_ = ld.viewBackup(func(v backupView) error { // below version 7 there is nothing to commit
@@ -122,8 +122,8 @@ func (ld *Leader) syncHead(ctx context.Context, id block.VolumeID) error {
 	return nil
 }
 
-// commitRestorePoint commits taken as the volume's newest restore point, if the gateway that stored
-// it has no backup session through which to report it (K20).
+// commitRestorePoint commits taken as the volume's newest restore point (K20). It does nothing if
+// the gateway has a backup session with the leader, because it then reports such points itself.
 func (ld *Leader) commitRestorePoint(ctx context.Context, v metadata.Volume, taken metadata.Snapshot) error {
 	var r record.Record
 	ld.fsm.View(func(st *state.State) {
@@ -148,8 +148,8 @@ func (ld *Leader) commitRestorePoint(ctx context.Context, v metadata.Volume, tak
 	return err
 }
 
-// ownsStore reports whether the cluster owns the backup store. Gateways from older releases cannot
-// check ownership tokens themselves, so they may upload only while it does (K30).
+// ownsStore reports whether the backup store belongs to this cluster, and not to another. Older
+// gateways cannot check the store's ownership token, so they may upload only while it does (K30).
 func (ld *Leader) ownsStore() (owns bool) {
 	ld.fsm.View(func(st *state.State) { owns = st.Ledger() == nil || st.Ledger().Ownership() == record.Owned })
 	return owns

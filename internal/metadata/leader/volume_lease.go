@@ -35,8 +35,8 @@ type lease struct {
 	// lacking is nil if the gateway does not report such groups.
 	lacking   map[block.PGIndex]metadata.Lack
 	truncated bool
-	// access is the number of the access list that the gateway enforces for all its clients. It is
-	// nil for an older gateway that does not support lists.
+	// access is the version number of the volume's access list (its permitted clients) that the
+	// gateway enforces. It is nil if the gateway is too old to support access lists.
 	access *metadata.AccessNumber
 	// level is the cluster version that the gateway supports. Renewals carry it from version 7 on.
 	level uint32
@@ -52,9 +52,9 @@ type requester struct {
 	caller  *metadata.Served // that client's identity; nil if the gateway does not send it
 }
 
-// servesOnly reports whether the gateway serves no client, or only the given client, which is now
-// asking at another gateway. That client can evidently no longer reach this gateway, so the volume
-// may move to the other gateway (A7).
+// servesOnly reports whether the gateway with this lease serves no client other than the given one,
+// which is now requesting the volume through another gateway. That client has evidently lost its
+// connection to the lease holder, so the volume may move to the other gateway (A7).
 func (l *lease) servesOnly(client string) bool {
 	return l.unattended || client != "" && !slices.ContainsFunc(l.clients, func(c string) bool { return !sameClient(client, c) })
 }
@@ -320,7 +320,6 @@ func (m *memory) expireWriters() {
 	maps.DeleteFunc(m.mu.writers, func(_ block.VolumeID, a activity) bool { return now.Sub(a.at) >= repair.HeardFor })
 }
 
-// writer returns what is known about the gateway that holds the volume.
 func (m *memory) writer(v *metadata.Volume) repair.Writer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -347,8 +346,8 @@ func (m *memory) writerLocked(v *metadata.Volume) repair.Writer {
 // open the volume. Error kind: Held.
 func (ld *Leader) admitWorker(v *metadata.Volume, level uint32) error {
 	w := ld.mem.writer(v)
-	// A worker from before RevocationLevel cannot open a volume that is still being restored from
-	// the backup, and would waste a volume epoch trying.
+	// A repair worker older than cluster version RevocationLevel cannot open a volume that is still
+	// being restored from the backup, and would waste a volume epoch trying.
 	canFence := level >= state.RevocationLevel || !v.Origin.Needed()
 	if repair.MayRepair(v, w) || canFence && repair.MayFence(v, w, ld.fsm.Level()) {
 		return nil

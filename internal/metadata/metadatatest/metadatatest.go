@@ -126,7 +126,7 @@ func (d *Daemon) Beat(change func(*metadata.Heartbeat)) metadata.HeartbeatReply 
 	return r
 }
 
-// Begin registers a new boot of the daemon, with a log of the given length.
+// Begin simulates a restart: the daemon registers with this boot number and length of its log.
 func (d *Daemon) Begin(boot block.Boot, length block.LogLength) error {
 	d.t.Helper()
 	d.Reg.Former = append(d.Reg.Former, d.Reg.Session)
@@ -135,7 +135,7 @@ func (d *Daemon) Begin(boot block.Boot, length block.LogLength) error {
 	return err
 }
 
-// Again repeats a registration that was refused as stale, in the way that err instructs.
+// Again repeats a registration that err refused as stale, with the boot number that err supplies.
 func (d *Daemon) Again(err error) error {
 	d.t.Helper()
 	var older *metadata.OlderFolder
@@ -148,7 +148,7 @@ func (d *Daemon) Again(err error) error {
 	return err
 }
 
-// Write reports a log of the given length.
+// Write simulates writes to the daemon's disk: it sends a heartbeat with the log's new length.
 func (d *Daemon) Write(length block.LogLength) metadata.HeartbeatReply {
 	d.t.Helper()
 	return d.Beat(func(h *metadata.Heartbeat) { h.Length = length })

@@ -59,8 +59,8 @@ func (s *Server) ScrubNode(ctx context.Context, req *pb.ScrubNodeRequest) (*pb.S
 	return &pb.ScrubNodeReply{}, s.leader.ScrubNode(block.NodeID(req.GetNode()))
 }
 
-// ListCopies is needed only during a forced recovery (package consensus). Once there is a leader again, it
-// ignores the listing.
+// ListCopies receives a segment daemon's list of its copies. The list is needed only to recover
+// lost metadata (package consensus). This handler runs outside such a recovery, and ignores it.
 func (s *Server) ListCopies(context.Context, *pb.ListCopiesRequest) (*pb.ListCopiesReply, error) {
 	if s.raft.Serving() == 0 {
 		return nil, s.raft.Redirect("is not in forced recovery")

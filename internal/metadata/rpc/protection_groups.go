@@ -183,10 +183,10 @@ func (s *Server) beginChange(ctx context.Context, volume string, index block.PGI
 	return nil, s.raft.Redirect("cannot begin a membership change, because the group keeps changing")
 }
 
-// TrustGroup records that an operator has declared a group's stale copies complete. The daemons learn
-// that in the replies to their next heartbeats. The declaration is lost if the leader changes or
-// the daemon restarts before then. If the next gateway had to recover the group up to an LSN above
-// the declared one, that requirement is lowered (D14).
+// TrustGroup records that an operator has declared a group's stale copies complete. The daemons
+// learn that in the replies to their next heartbeats. The declaration is lost if the leader changes
+// or the daemon restarts before then. After a recovery of lost metadata, a gateway may open the
+// group only if it finds a minimum LSN (D14); that minimum is lowered to the declared LSN.
 func (s *Server) TrustGroup(ctx context.Context, req *pb.TrustGroupRequest) (*pb.TrustGroupReply, error) {
 	if _, err := s.raft.Verify(ctx); err != nil {
 		return nil, err

@@ -95,7 +95,7 @@ type Endpoint struct {
 	log    *slog.Logger
 }
 
-// NewEndpoint returns an endpoint for s. node authenticates the callers, and sees each call first.
+// NewEndpoint returns a gRPC endpoint for s. node supplies the credentials and intercepts calls.
 func NewEndpoint(node *consensus.Node, s *Server) *Endpoint {
 	e := &Endpoint{health: health.NewServer(), log: node.Logger(), grpc: grpc.NewServer(
 		grpc.Creds(node.Credentials()),

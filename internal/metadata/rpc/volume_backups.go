@@ -13,7 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// verifyTime confirms that this member is the leader and knows the cluster's time.
+// verifyTime confirms that this member is the leader and has read the other members' clocks.
 func (s *Server) verifyTime(ctx context.Context) error {
 	if _, err := s.raft.Verify(ctx); err != nil {
 		return err
@@ -110,8 +110,8 @@ func (s *Server) DeleteSnapshot(ctx context.Context, req *pb.DeleteSnapshotReque
 	return &pb.DeleteSnapshotReply{}, err
 }
 
-// ForgetMoments returns the restore points that a gateway must keep. It also commits a cutoff, so
-// that no older restore point can become a snapshot later.
+// ForgetMoments is called by a gateway that is about to expire old restore points. It commits the
+// cutoff, so that no older point can become a snapshot later, and returns the snapshots to keep.
 func (s *Server) ForgetMoments(ctx context.Context, req *pb.ForgetMomentsRequest) (*pb.ForgetMomentsReply, error) {
 	if _, err := s.raft.Verify(ctx); err != nil {
 		return nil, err

@@ -204,7 +204,7 @@ func (m *member) Redirect(why string) error {
 	return &metadata.Redirect{Reason: "the standalone leader " + why}
 }
 
-// There is no member list, and no log.
+// errNoMembers is the error for any request that concerns the Raft membership.
 
 var errNoMembers = block.Errorf(block.Invalid, "this metadata leader runs without Raft, so it has no members")
 

@@ -14,8 +14,8 @@ type page struct {
 	b      [pageSize]byte
 }
 
-// lend marks p as shared. It needs no other disk's lock, because it writes only to an unshared
-// page, which belongs to a single content.
+// lend marks p as shared between files, so that writers copy it first. It needs no lock on the
+// disk's clones, because it modifies only a page that is not shared with them yet.
 func (p *page) lend() {
 	if p != nil && !p.shared {
 		p.shared = true

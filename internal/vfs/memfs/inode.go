@@ -75,8 +75,8 @@ func within(i, size int) uint8 {
 	return uint8(1<<sectors - 1)
 }
 
-// unsyncedSectors returns the dirty sectors of page i whose contents depend on whether they survive a
-// crash. That excludes sectors that were overwritten with the same bytes.
+// unsyncedSectors returns, as a bit set, the sectors of page i that a crash could change: those
+// written since the last sync, unless they were overwritten with the same bytes.
 func (n *inode) unsyncedSectors(i int) (set uint8) {
 	var now, disk [Sector]byte
 	for s := range sectorsPerPage {
@@ -94,7 +94,7 @@ func (n *inode) unsyncedSectors(i int) (set uint8) {
 	return set
 }
 
-// unsynced returns the maximum number of times that crash calls keep.
+// unsynced counts what a crash could lose: each unsynced sector, and an unsynced file length.
 func (n *inode) unsynced() int {
 	sum := 0
 	if n.data.size != n.durable.size {
