@@ -232,8 +232,8 @@ func (v *Volume) Gone() bool { return v.Deleting && v.Trash == 0 }
 // it (H22).
 func (v *Volume) Grows() bool { return v.MaxSize > v.Geometry.Size }
 
-// Origin is the restore point that a volume was created from, which may be in the volume's own
-// backup. It supplies the data that the volume does not have yet.
+// Origin is the restore point that a volume was cloned or restored from. Reads of data that the
+// volume has not copied yet are served from it. It may be in the volume's own backup.
 type Origin struct {
 	Store   string // address of the backup store
 	Cluster block.ClusterID
@@ -244,8 +244,8 @@ type Origin struct {
 	// Brought is set once the volume has copied all its data from the restore point. The restore
 	// point is still kept as long as the volume's own backup needs it.
 	Brought bool
-	// Loose is set if nothing keeps the restore point from expiring. The process that creates the
-	// volume then copies all the data at once.
+	// Loose is set if the restore point is not protected from expiry. The process that creates the
+	// volume then copies all the data right away, instead of leaving that to the background.
 	Loose bool
 	// LSN is the LSN of the restore point (K32). It is 0 if the volume was created below cluster
 	// version 7.
@@ -268,11 +268,11 @@ type OpenRequest struct {
 	Description string // where the gateway runs, for display
 	// Takeover opens the volume at once, even if a live gateway has it.
 	Takeover bool
-	// Client is the name of the client that wants the volume, if it has given one. No forced
-	// takeover is needed from a gateway that serves only that client, or no client (A7).
+	// Client is the name of the client that wants the volume, if it has given one. If the volume's
+	// current gateway serves no other client, the volume can be opened without Takeover (A7).
 	Client string
-	// Caller is that client's identity, which decides which clients it may displace (L15). It may
-	// be nil.
+	// Caller is the identity of the client that wants the volume. It decides which connected clients
+	// this one may displace (L15). It may be nil.
 	Caller *Served
 	// Unattended is set if the volume is opened for background work, such as its backup, and not
 	// for a client. Any client may take it over.
@@ -286,7 +286,7 @@ type OpenRequest struct {
 
 // Opened is what OpenVolume returns to the gateway that now has the volume.
 type Opened struct {
-	// Volume is the volume at its new epoch, in state Recovering. The caller quotes that epoch in
+	// Volume is the volume at its new epoch, in state Recovering. The gateway passes that epoch in
 	// every later call.
 	Volume Volume
 	// Locked is set if the volume was not opened because it is encrypted. The caller must unwrap
@@ -295,11 +295,11 @@ type Opened struct {
 	// CleanHandover is set if the previous gateway closed the volume cleanly, so that the caller
 	// need not wait for that gateway's read lease to expire (R14).
 	CleanHandover bool
-	// FormerFor is a lower bound on how long the previous epoch was the current one, or 0 if that
-	// is unknown.
+	// FormerFor is a lower bound on the time since the volume's previous epoch began, or 0 if that is
+	// unknown. Gateways use it to decide how long to wait for earlier read leases (R14).
 	FormerFor time.Duration
-	// Waiting lists the clients of a previous gateway that may still be waiting to reconnect and
-	// resume with their cached state.
+	// Waiting names the previous gateway's clients that may still be trying to reconnect. They would
+	// resume with the volume data that they have cached.
 	Waiting []string
 	// Attached lists the clients that may reconnect. It is empty if nothing is known about them.
 	Attached []Attachment
@@ -367,13 +367,13 @@ type LeaseReport struct {
 	// Lacking lists the groups that have incomplete copies. It is nil in reports from older
 	// gateways.
 	Lacking *Lacking
-	// Reached answers LeaseReply.Ask.
+	// Reached reports whether the gateway could reach the nodes listed in LeaseReply.Ask.
 	Reached Reached
 	// Clients lists the names that the gateway's clients have given, without duplicates. An empty
 	// name stands for clients that gave none. The list has at most MaxClients entries; a gateway
 	// with more clients includes the empty name.
 	Clients []string
-	// Access is the number of the access list that is in force for all the gateway's clients. It is
+	// Access is the version of the access list that the gateway enforces for all its clients. It is
 	// nil in reports from older gateways, which do not support access lists.
 	Access *AccessNumber
 	Served []Served // one entry for each identity that an access list can name; at most MaxServed
@@ -388,8 +388,8 @@ const (
 	// CounterBackupRefused is 1 while the store refuses requests for a reason that the operator has
 	// to fix.
 	CounterBackupRefused = "backup refused"
-	// These describe the last requested restore point that has been stored: its token
-	// (LeaseReply.Moment), its number, and its time in nanoseconds.
+	// These counters describe the last restore point that was stored on request: the request's ID
+	// (LeaseReply.Moment), the point's number, and its time in nanoseconds.
 	CounterMomentToken = "moment token"
 	CounterMoment      = "moment"
 	CounterMomentTime  = "moment time"
@@ -429,24 +429,23 @@ type NodeStart struct {
 type LeaseReply struct {
 	Size    block.ByteCount
 	Version ConfigVersion // as in Volume
-	// Changing lists the groups whose configuration the writer may not know: those with a change in
-	// progress, and those in the report that are now at a different membership epoch.
+	// Changing lists the groups whose configuration the gateway may need to fetch: those with a
+	// membership change in progress, and those that it reported at an outdated membership epoch.
 	Changing []PGMembership
 	Unsaved  bool // as in Volume
 	Limits   Limits
-	// Moment is the token of a restore point that the backup should take now, or 0 if there is
-	// none.
+	// Moment, if not 0, asks the gateway to take a restore point now, and identifies that request.
 	Moment block.MomentToken
 	// Misplaced lists new groups that the gateway cannot open on their current nodes. The gateway
-	// should call PlaceAgain for each (L6).
+	// should call PlaceAgain for each, to move it to other nodes (L6).
 	Misplaced []PGMembership
 	// Ask lists nodes that the leader does not hear from. The gateway should report whether it can
 	// reach them (H7).
 	Ask []block.NodeID
 	// Keys is the revision of the keys of an encrypted volume.
 	Keys KeysRevision
-	// Crowded is set if a disk with a copy of the volume is too full for new groups. Copying data
-	// from the volume's origin pauses while it is set.
+	// Crowded is set if a disk with a copy of the volume is too full for new groups. A restored or
+	// cloned volume then pauses the background copy of its data from the backup.
 	Crowded bool
 	Access  *Access // set only if the report's access list is out of date
 	Roll    *Roll   // sent along with Access; nil below cluster version 7

@@ -60,8 +60,8 @@ func (k *Keys) Without(n int) *Keys {
 	return now
 }
 
-// Whole returns the next revision of k without the Origin keys, for a volume that has copied all
-// its data from its origin. It returns k itself if k has no Origin keys.
+// Whole returns the next revision of k for a restored volume that has copied all its data. It omits
+// k.Origin, the source restore point's keys. If there are none, it returns k itself.
 func (k *Keys) Whole() *Keys {
 	if k == nil || len(k.Origin) == 0 {
 		return k

@@ -60,8 +60,8 @@ func (c *VolumeCalls) DeleteSnapshot(ctx context.Context, volume block.VolumeID,
 	return err
 }
 
-// DropOrigin releases the restore point of volume that was kept because the clone child was created
-// from it. Error kind: NotFound if volume does not exist.
+// DropOrigin stops protecting from expiry the restore point of volume that child was cloned from.
+// Error kind: NotFound if volume does not exist.
 func (c *VolumeCalls) DropOrigin(ctx context.Context, volume, child block.VolumeID) error {
 	_, err := call(ctx, c.link, pb.MetadataClient.DeleteSnapshot, &pb.DeleteSnapshotRequest{Volume: IDToPB(volume), For: IDToPB(child)})
 	return err

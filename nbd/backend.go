@@ -13,12 +13,12 @@ import (
 type Export struct {
 	Name        string
 	Description string
-	// Client is the name that the client gave itself, if any; see Server.replacePrevious. Canonical
-	// is the name under which the client can find the same export again. It defaults to Name.
+	// Client is the name that the client gave itself, if any, to be recognized when it reconnects.
+	// Canonical is the export name that selects this export again. It defaults to Name.
 	Client, Canonical string
-	// Attachment distinguishes clients that have the same name, such as a machine and its clone.
-	// While the connected client's machine is alive, clients with a different Attachment are
-	// refused.
+	// Attachment is an ID that tells apart clients of the same name, such as a machine and its clone.
+	// While the connected client's machine is alive, a client with its name but a different Attachment
+	// is refused.
 	Attachment string
 	Size       block.ByteCount
 	ReadOnly   bool
@@ -36,8 +36,8 @@ type Caller struct {
 	Role certs.Role
 }
 
-// Backend provides the exports. The server calls List and Describe for LIST and INFO, which never
-// open anything. It calls Open only for GO and EXPORT_NAME.
+// Backend provides the exports. The server calls List and Describe for the NBD options LIST and
+// INFO, which never open anything. It calls Open only for the options GO and EXPORT_NAME.
 type Backend interface {
 	// List returns all exports that the caller may see.
 	List(ctx context.Context, caller Caller) ([]Export, error)
@@ -159,7 +159,6 @@ type Request struct {
 	owner completer
 }
 
-// completer receives the completion of a Request.
 type completer interface {
 	complete(r *Request, err error, later bool)
 	flusher() Flusher
@@ -195,9 +194,10 @@ func (r *Request) CompleteLater(err error) { r.owner.complete(r, err, true) }
 // held.
 func (r *Request) HungUp() bool { return r.owner.hungUp() }
 
-// Cut reports whether the server has closed the connection that r came from. A device must call Cut
-// just before it fixes the order of r among other requests, under the lock that guards that order.
-// If Cut returns true, the device must discard r and complete it with kind Closed (A6). Cut is cheap.
+// Cut reports whether the server has closed r's connection, as it does when the client reconnects.
+// A device must call Cut just before it orders r among other requests, under the lock that guards
+// that order. If true, the device must discard r and complete it with kind Closed (A6). Cut is
+// cheap.
 func (r *Request) Cut() bool { return r.owner.wasCut() }
 
 // Conn returns the connection that r came from. The result can be compared with ==, and stays valid
@@ -217,7 +217,6 @@ func NewRequest(op Op, off block.Offset, n block.ByteCount, data *slab.Buffer, d
 	return &Request{Op: op, Offset: off, Length: n, Data: data, owner: callback{done}}
 }
 
-// callback completes a request without a connection.
 type callback struct{ done func(*Request, error) }
 
 func (c callback) complete(r *Request, err error, _ bool) { c.done(r, err) }

@@ -130,7 +130,8 @@ type countingReader struct {
 	beforeRead func()
 
 	// bytesRead is the number of bytes read from src. blocked is set while the reader has handled
-	// everything that it read, and is waiting for more. See priorConn.done.
+	// everything that it read, and is waiting for more. Together they tell a newer connection when
+	// this one has no unread requests; see priorConn.done.
 	bytesRead atomic.Int64
 	blocked   atomic.Bool
 }

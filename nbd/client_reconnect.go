@@ -23,8 +23,7 @@ type clientKey struct{ export, client string }
 const (
 	// deadAfter is how long a machine must have sent nothing to be presumed dead. A live machine
 	// answers the keepalive probe that is sent every second (keepAlive).
-	deadAfter = 3 * time.Second
-	// livenessPollInterval is the polling interval of Lives.
+	deadAfter            = 3 * time.Second
 	livenessPollInterval = 50 * time.Millisecond
 )
 

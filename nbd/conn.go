@@ -33,9 +33,9 @@ type conn struct {
 	phase      phase     // guarded by Server.mu
 	key        clientKey // guarded by Server.mu
 	attachment string    // guarded by Server.mu
-	// party is who the client is, and displaced is its history of replacing a live connection of
-	// the same name. A named client's new connection inherits displaced from its previous one. Both
-	// are guarded by Server.mu.
+	// party is the client's identity. displaced records when it has replaced a live connection with
+	// the same client name, to detect two machines competing for one name. A reconnecting client keeps
+	// its record. Both are guarded by Server.mu.
 	party     takeover.Party
 	displaced takeover.History
 	certID    string     // identity in the client's certificate; set before it opens an export
@@ -206,7 +206,7 @@ func (c *conn) sever(err error) {
 	}
 }
 
-// cut is like sever, but does not log. It returns false if the connection was already cut.
+// cut closes the connection at once, without logging. It returns false if it was already cut.
 func (c *conn) cut() bool {
 	if c.severed.Swap(true) {
 		return false

@@ -39,8 +39,8 @@ func rawConn(nc net.Conn) syscall.RawConn {
 }
 
 // hungUp reports whether the client has closed the connection, even if unread requests precede the
-// close. Only goroutines that have waited call it, so it records the time in waitedAt; see
-// priorConn.
+// close. It is called only after a request has waited, so it also records the current time in
+// waitedAt, for priorConn.done.
 func (c *conn) hungUp() bool {
 	c.waitedAt.Store(int64(time.Since(c.accepted)))
 	if mutant.On(mutant.DeadConnectionWrites) {

@@ -124,8 +124,8 @@ func (b *budget) tryTake(n int64) bool {
 	return true
 }
 
-// takeExtra charges n bytes to the connection's private allowance. At least n bytes must then
-// remain of the limit on all allowances, so large requests are refused before small ones.
+// takeExtra charges n bytes to the connection's private allowance of memory. It fails unless
+// another n bytes stay free under the cap on all allowances, so that large requests fail first.
 func (b *budget) takeExtra(n int64) bool {
 	if b.extra.Load()+n > connAllowance || mutant.On(mutant.NoReservedMemory) || !addUpTo(&b.pool.extra, n, b.pool.maxExtra-n) {
 		return false
@@ -152,8 +152,8 @@ func (b *budget) releaseExtra(n int64) int64 {
 
 // take blocks until there is room for one request of n bytes, and reserves it. It returns false if
 // stop or gone is closed first, or if hungUp, which is polled every disconnectPollInterval, returns
-// true. While take is blocked by the shared pool rather than by the connection's own limits, it
-// calls starving periodically, with the period every.
+// true. The argument every is the interval at which take calls starving, as long as it is blocked
+// by the shared pool rather than by the connection's own limits.
 func (b *budget) take(n int64, stop, gone <-chan struct{}, hungUp func() bool, every time.Duration, starving func()) bool {
 	b.park()
 	defer b.unpark()

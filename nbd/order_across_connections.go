@@ -19,16 +19,16 @@ import (
 const (
 	// priorConnPollInterval is how often a delayed write polls the older connections.
 	priorConnPollInterval = 2 * time.Millisecond
-	// settleTime is how long a connection must have run without waiting for memory before an empty
-	// socket proves that no more data is in transit.
+	// settleTime is how long after a connection last waited for memory its client may still be sending
+	// a backlog. Until then, an empty socket does not prove that everything was read.
 	settleTime = 200 * time.Millisecond
 	// stalledAfter is how long a client must have read no replies to count as stalled.
 	stalledAfter = 200 * time.Millisecond
 	// backlogMax exceeds what a client's kernel buffers for a server that is not reading. On Linux,
 	// that is 4 MiB per socket by default.
 	backlogMax = int64(16 * block.MiB)
-	// priorConnWaitMax is the longest that a write is delayed. By then, keepAlive has closed any
-	// connection whose machine is gone, and requests without a quorum have failed.
+	// priorConnWaitMax limits how long a write waits for older connections. By then, keepAlive has
+	// closed any connection whose machine is gone, and requests without a quorum have failed.
 	priorConnWaitMax = 2 * time.Minute
 )
 
@@ -38,8 +38,8 @@ type priorConn struct {
 	// upTo is the number of bytes that the connection must have read to cover everything that its
 	// client had sent when the newer connection arrived.
 	upTo int64
-	// replies counts the connection's socket writes. lastProgress is the last time at which that
-	// count had changed or the reply queue was empty.
+	// replies counts the server's writes to this socket. lastProgress is when that count last changed
+	// or the reply queue was last empty. They detect a client that has stopped reading.
 	replies      int64
 	lastProgress time.Time
 }
@@ -84,7 +84,7 @@ func (p *priorConn) done() bool {
 	if held := c.waitedAt.Load(); held != 0 && time.Since(c.accepted)-time.Duration(held) < settleTime {
 		return false
 	}
-	// The order matters: the reader clears blocked before it adds to bytesRead.
+	// Load bytesRead before blocked: the reader clears blocked before it adds to bytesRead.
 	received := c.received()
 	return c.counter.bytesRead.Load() >= received && c.counter.blocked.Load()
 }

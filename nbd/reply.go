@@ -73,9 +73,9 @@ func (c *conn) replyData(t *task) {
 // byteRange is a byte range within a read's data.
 type byteRange struct{ start, end int }
 
-// findHoles stores in t.holes the runs of zeroes that are worth their own chunk, merged and in
-// order. It fills the other zero runs in data with zeroes. If wanted is false (for simple replies
-// or the DF flag, rule 31), it fills all of them.
+// findHoles stores in t.holes the zero ranges of a read that are long enough to send as NBD hole
+// chunks, merged and in order. It writes zeroes to data for the other zero ranges, or for all of
+// them if wanted is false (for simple replies or the DF flag, rule 31).
 func (t *task) findHoles(data []byte, wanted bool) {
 	t.holes = t.holes[:0]
 	pos := 0

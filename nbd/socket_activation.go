@@ -14,8 +14,7 @@ import (
 const (
 	// firstActivationFD is the first file descriptor that systemd passes (sd_listen_fds(3)).
 	firstActivationFD = 3
-	// activationFDsMax limits the number of passed sockets.
-	activationFDsMax = 64
+	activationFDsMax  = 64
 )
 
 // ActivationListeners returns the listening sockets passed by systemd socket activation, or by a

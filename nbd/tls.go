@@ -160,8 +160,8 @@ func (c *conn) identify(chain []*x509.Certificate) {
 			c.expires = cert.NotAfter
 		}
 	}
-	// Warn in the log, because a client that connects only briefly, such as a nightly copy, never
-	// shows in status.
+	// Log the warning, because the status command shows only connected clients, and would miss one
+	// that connects briefly, such as a nightly copy.
 	if time.Until(c.expires) < certs.WarnBefore && c.srv.expiryLog.Allow() {
 		c.srv.cfg.Log.Warn("a client's certificate expires soon, and the client cannot connect after that; renew it",
 			"client", c.remoteAddr(), "certificate", c.certID, "expires", c.expires)

@@ -190,7 +190,6 @@ const (
 //	28  …  payload of length bytes, NBD_CMD_WRITE only
 const requestBytes = 28
 
-// header is a decoded request header.
 type header struct {
 	flags  uint16
 	cmd    command

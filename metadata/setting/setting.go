@@ -15,7 +15,7 @@ type Value uint64
 type Setting struct {
 	Name string
 	Unit Unit
-	// Standard is the default value. A value that is set must be from Least to Most.
+	// Standard is the default value. Least and Most bound the values that an operator may set.
 	Standard, Least, Most Value
 	// Off is set if the value may also be 0, which turns the feature off.
 	Off     bool
@@ -122,7 +122,7 @@ const MaxWord = 1000
 // The text settings. The code that reads a value validates it.
 var (
 	Backup = &Word{"backup", "the backup store: a directory, or s3://BUCKET/PREFIX"}
-	// BackupBegun is set by gateways.
+	// BackupBegun is set when a gateway starts a backup in a directory, to detect a later unmount.
 	BackupBegun = &Word{"backup-begun", "the directory known to hold a backup, so that gateways refuse it if it is empty; none allows a new backup"}
 	words       = []*Word{Backup, BackupBegun}
 )
@@ -161,7 +161,7 @@ var (
 	DownAfter   = add("down-after", Seconds, 3, 3, minute, "time without a heartbeat until a node is down")
 	LostAfter   = add("lost-after", Seconds, 10*minute, minute, 30*day, "time until status advises replacing a node that is down")
 	RepairAfter = orOff(add("repair-after", OrOff, 10*minute, 5, 30*day, "time until a failed node's copies are rebuilt"))
-	// ZoneReduceAfter controls when a zone is dropped. It does not cause copies to be rebuilt.
+	// ZoneReduceAfter is when quorums stop counting a failed zone. Its copies are not rebuilt.
 	ZoneReduceAfter = orOff(add("zone-reduce-after", OrOff, 60*minute, 5, 30*day, "time until attached volumes drop a failed zone"))
 
 	RepairRate  = add("repair-rate", Bytes, 2<<30, 16<<20, 2<<30, "bytes that each daemon may copy per second for repair")
@@ -182,7 +182,7 @@ func orOff(s *Setting) *Setting {
 	return s
 }
 
-// retention marks a setting that says how long data is kept. bareUnit is the unit that its name implies, if any.
+// retention marks s as a retention period. bareUnit is the unit assumed for a bare number, if any.
 func retention(bareUnit string, s *Setting) *Setting {
 	s.retention, s.bareUnit = true, bareUnit
 	return s

@@ -9,8 +9,8 @@ import (
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
-// noteAttached records which clients may reconnect to the volume, as reported by its gateway (A12).
-// It ignores a request that arrives out of order, which could bring back a client that was removed.
+// noteAttached records which clients may reconnect to the volume, as its gateway reports (A12). It
+// ignores a report that arrives after a newer one, since that could re-admit a removed client.
 func (v *Volume) noteAttached(c *pb.NoteAttachedRequest, version uint32) error {
 	if err := v.checkOwner(block.VolumeEpoch(c.GetEpoch())); err != nil || c.GetNumber() <= v.noted {
 		return err
@@ -79,9 +79,9 @@ func (v *Volume) checkAttachmentsCurrent(c *pb.NoteAttachedRequest) error {
 	return block.Errorf(block.Stale, "volume %s: the access list has changed since the gateway last read it", v.name)
 }
 
-// confirmAccess records that the volume's current access list is fully enforced. A later leader
-// then needs no new confirmation from the gateway, and does not fence the gateway for failing to
-// send one.
+// confirmAccess records that the volume's gateway enforces the current access list. Without this
+// record, a later Raft leader would wait for the gateway to confirm again, and fence it if it did
+// not.
 func (v *Volume) confirmAccess(c *pb.ConfirmAccess) error {
 	if v.access != nil && v.access.Number == metadata.AccessNumber(c.GetNumber()) {
 		confirmed := *v.access

@@ -17,18 +17,18 @@ type Result struct {
 	// Volume is set by CreateVolume, ResizeVolume and OpenVolume.
 	Volume metadata.Volume
 	// Opened is set by OpenVolume if the volume has a new epoch. CleanHandover is set if the new
-	// owner need not wait for earlier read leases (R14).
+	// gateway need not wait for the read leases of earlier gateways to expire (R14).
 	Opened, CleanHandover bool
 	// PG is the group's current configuration. It is set by PlacePG, even if an earlier command
 	// placed the group, and by the commands that change a group.
 	PG metadata.PGConfig
-	// News lists the volumes whose name, size, access list or keys have changed. Their segment
-	// descriptors need to be updated.
+	// News lists the volumes whose name, size, access list or keys have changed. Each segment stores a
+	// copy of this metadata (its descriptor), which must now be updated.
 	News []block.VolumeID
 }
 
-// Encode returns the log entry for a command. If the command has no version, Encode sets it to
-// Version. Events are encoded in the form that members of that version store.
+// Encode returns the Raft log entry for a command. If the command has no format version, Encode
+// sets it to Version. For an older version, it writes the command's events in their old form.
 func Encode(c *pb.Command) ([]byte, error) {
 	if c.GetVersion() == 0 {
 		c.Version = Version
@@ -166,8 +166,8 @@ func (vs *volumes) dispatch(c *pb.Command) Result {
 	return vs.dispatchGroup(c)
 }
 
-// outdatedDescriptors returns the volumes whose segment descriptors are out of date after command c. The argument
-// id is the volume in the command's result.
+// outdatedDescriptors returns the volumes whose descriptors (the volume metadata that each segment
+// stores) are out of date after command c. id is the volume in the command's result.
 func outdatedDescriptors(c *pb.Command, id block.VolumeID, names map[string]*Volume) []block.VolumeID {
 	switch b := c.GetBody().(type) {
 	case *pb.Command_ResizeVolume, *pb.Command_ChangeAccess, *pb.Command_SetVolumeKeys, *pb.Command_UndeleteVolume:

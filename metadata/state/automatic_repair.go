@@ -60,7 +60,7 @@ func (u *automation) pause(c *pb.Pause) error {
 	return nil
 }
 
-// expirePauses ends the pauses that have expired at the given committed time.
+// expirePauses ends the expired pauses of repairs and moves. now is the replicated clock's time.
 func (u *automation) expirePauses(now uint64) {
 	if u.repair <= now {
 		u.repair = 0
@@ -78,7 +78,7 @@ func (u *automation) Paused() (repair, moves time.Duration) {
 	return u.cluster.left(u.repair), u.cluster.left(u.moves)
 }
 
-// ChangingGroups returns the groups that have two quorum sets.
+// ChangingGroups returns the configurations of the groups with a membership change in progress.
 func (v *Volume) ChangingGroups() (groups []metadata.PGConfig) {
 	if v.deleting {
 		return nil
@@ -162,8 +162,8 @@ func (s *State) Loads(has map[block.VolumeID]block.ByteCount) map[block.NodeID]L
 	return loads
 }
 
-// replaces calls tell with the leaving and the joining segment of a replacement. The group must
-// have two quorum sets of equal size.
+// replaces calls tell with the segment that is leaving the group and the one that replaces it. The
+// group must be in the middle of such a replacement, with two quorum sets of equal size.
 func (g *group) replaces(tell func(leaves, joins *segment)) {
 	last := len(g.segments) - 1 // the joining segment is last; see jointSets
 	for _, i := range g.sets[0] {

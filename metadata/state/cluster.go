@@ -20,7 +20,7 @@ type cluster struct {
 	applied Index
 	seconds uint64 // committed time, the replicated clock (H23)
 	stores  bool   // the cluster has a backup store
-	// ledger holds the backup records. It is nil below record.Level.
+	// ledger tracks each volume's backup. It is nil while the cluster version is below record.Level.
 	ledger *ledger.Ledger
 }
 

@@ -11,18 +11,18 @@ import (
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
-// Past is a node's last known state. A data directory that is behind this state is an older copy,
-// which has lost what the node acknowledged since. Such a directory is admitted, but its copies are
-// stale until they have caught up.
+// Past is what the metadata service last knew of a storage node. If the node starts with a data
+// directory that is behind this, the directory was rolled back and has lost acknowledged writes.
+// The node is admitted, but its copies are stale until they have caught up.
 type Past struct {
 	Boot    block.Boot
 	Session metadata.Session
 	Length  block.LogLength
-	// Lives is set if a process of the node was heard from just now, and has not shut down. It
-	// comes from the leader's memory.
+	// Lives is set if a daemon of this node has just sent a heartbeat, and has not shut down. Only the
+	// leader knows this; it is not replicated.
 	Lives bool
 	// WentBack is set if a gateway has found that the node lost data that it had acknowledged (D6).
-	// It comes from the leader's memory.
+	// Only the leader knows this; it is not replicated.
 	WentBack bool
 }
 
@@ -36,9 +36,9 @@ const (
 	Older           // the directory is older than the node's last known state (D2)
 )
 
-// Judge decides whether a starting daemon is admitted, and returns the reason if it is not. It
-// applies to daemons that support cluster version 5. Older daemons are judged by their boot number
-// alone, and are refused if that is too low.
+// Judge compares a starting segment daemon with its node's last known state, to detect a cloned or
+// rolled-back data directory. It returns the reason for any verdict but Welcome. Daemons older than
+// cluster version 5 are not judged here: they are refused if their boot number is too low.
 func (p Past) Judge(r metadata.NodeRegistration) (Verdict, string) {
 	switch {
 	case r.Boot == p.Boot && r.Session == p.Session:
@@ -52,7 +52,7 @@ func (p Past) Judge(r metadata.NodeRegistration) (Verdict, string) {
 	case r.Doubted || r.Length == 0 || mutant.On(mutant.LogLengthUnchecked):
 		return Welcome, ""
 	case p.Length != 0 && p.Session != (metadata.Session{}) && !slices.Contains(r.Former, p.Session) && !mutant.On(mutant.ForkUnchecked):
-		// Two copies of one directory have diverged, and both logs may be long.
+		// The directory was copied and both copies were used, so log lengths prove nothing.
 		return Older, "another copy of the directory has been in use since its last start"
 	case r.Length < p.Length:
 		return Older, fmt.Sprintf("its log ends before batch %d, but %d was already seen", r.Length, p.Length)
@@ -61,7 +61,7 @@ func (p Past) Judge(r metadata.NodeRegistration) (Verdict, string) {
 }
 
 // Past returns the last known state of the registering node, or false if the node is new. Error
-// kinds: as for MayRegister, except those about the age of the directory.
+// kinds: as for MayRegister, except that Past does not check for a rolled-back data directory.
 func (ns *nodes) Past(r metadata.NodeRegistration) (Past, bool, error) {
 	if err := ns.checkIdentity(r); err != nil {
 		return Past{}, false, err
@@ -108,8 +108,8 @@ func (ns *nodes) noteLengths(c *pb.NoteLengths) {
 	}
 }
 
-// markPossiblyStale flags every copy on a node as one that the node may have lost. If such a copy
-// is missing from the node's directory, it is then re-created as a stale copy.
+// markPossiblyStale flags every copy on node n as possibly lost. If the node turns out to lack such
+// a copy, the copy is re-created as stale, and is not trusted until it has caught up.
 func (vs *volumes) markPossiblyStale(n *node) {
 	for _, v := range vs.byID {
 		for _, g := range v.pgs {

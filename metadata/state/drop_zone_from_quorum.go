@@ -41,7 +41,7 @@ func (g *group) smaller() []uint8 {
 
 func (g *group) zoneOf(seg segment) block.Zone { return g.volume.nodes.byNumber[seg.node].zone }
 
-// omitsZone reports whether the smaller set lacks exactly the segments of the given zone.
+// omitsZone reports whether one of the group's quorum sets lacks exactly the segments in zone.
 func (g *group) omitsZone(zone block.Zone) bool {
 	small := g.smaller()
 	for i, seg := range g.segments {
@@ -89,7 +89,6 @@ func (v *Volume) groupToBegin(c *pb.GroupChange) (*group, error) {
 	return g, err
 }
 
-// allIndexes returns the indexes 0 to n-1.
 func allIndexes(n int) []uint8 {
 	all := make([]uint8, n)
 	for i := range all {
@@ -109,9 +108,8 @@ func (g *group) outside(zone block.Zone) (rest []uint8) {
 	return rest
 }
 
-// worthReducing checks that the remaining segments would have a smaller write quorum than the full
-// set. Otherwise one more failure would stop writes just as it does now. Error kinds: NotFound,
-// Invalid.
+// worthReducing checks that dropping zone lowers the group's write quorum. If it does not, the
+// segments in rest tolerate no more failures than they do now. Error kinds: NotFound, Invalid.
 func (g *group) worthReducing(rest []uint8, zone block.Zone) error {
 	v := g.volume
 	if len(rest) == len(g.segments) {

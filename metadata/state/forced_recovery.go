@@ -23,14 +23,13 @@ import (
 // that no segment has seen.
 const epochsSkipped = 4096
 
-// BeginAnew prepares the state for a service whose other members are lost. It removes all members,
-// closes all volumes, raises their epochs above any that were issued, and sets the applied index to
-// at.
+// BeginAnew prepares the state for restarting the metadata service after its other Raft members are
+// lost. It removes all members, closes all volumes, raises their epochs above any that were issued,
+// and sets the applied index to at.
 //
-// A member must hear from half of the active nodes before it leads (D8). That is impossible if more
-// than half are permanently lost, so BeginAnew then marks the lost nodes as draining. Otherwise
-// they stay active as a last resort for new groups, which could not be placed without them in a
-// cluster that has just enough nodes.
+// A member must hear from half of the active storage nodes before it leads (D8). If more than half
+// are in lost, BeginAnew therefore marks those as draining. Otherwise it leaves them active,
+// because a cluster with just enough nodes could not place new groups without them.
 func (s *State) BeginAnew(at Index, lost []block.NodeID) {
 	s.applied = at
 	active, gone := 0, []*node(nil)
@@ -60,8 +59,8 @@ func (s *State) BeginAnew(at Index, lost []block.NodeID) {
 		}
 		v.epoch = min(v.epoch+epochsSkipped, block.MaxVolumeEpoch-1) // leave one epoch for the next opening
 		if v.keys != nil {
-			// The backup may hold key revisions that this state lacks, and prefers the highest
-			// (E8).
+			// The backup may hold newer revisions of the keys than this state, and the highest revision
+			// wins. Skip past them (E8).
 			keys := *v.keys
 			keys.Revision += epochsSkipped
 			v.keys = &keys
@@ -304,9 +303,9 @@ func (c *Census) hasReadQuorum(f *listedGroup) bool {
 	return there >= f.card.Volume.Quorum.Read
 }
 
-// recoverNodes adds the nodes that have listed their segments, and those that segment descriptors
-// name. Each must register again before it counts as up, so it is recorded with the boot number of
-// its previous start.
+// recoverNodes adds the nodes that sent a listing of their segments, and those that the listed
+// segments' metadata names. It records the boot number of a node's previous start, so that the
+// running daemon can still register, which it must do to count as up.
 func (s *State) recoverNodes(c *Census) error {
 	for _, id := range slices.Sorted(maps.Keys(c.listings)) {
 		l := c.listings[id]
@@ -378,10 +377,10 @@ func (s *State) recoverOrigin(c *Census, v *Volume) {
 	source.snapshots = append(slices.Clip(source.snapshots), metadata.Snapshot{Moment: o.Moment, Time: o.Time, For: v.id})
 }
 
-// recoverGroup gives a volume the newest known configuration of a group. If the segments have seen
-// a higher membership epoch, the group's epoch is raised above it. That later configuration is
-// lost. The known one still finds every write acknowledged since, because a gateway that opens the
-// group waits for a write quorum of each quorum set (D1).
+// recoverGroup gives a volume the newest configuration of a group that recovery has found. If a
+// segment has seen a higher membership epoch, a later configuration was lost, and the group's epoch
+// is raised above that one. No acknowledged write is missed, because a gateway that opens the group
+// waits for a write quorum of each quorum set (D1).
 func (s *State) recoverGroup(v *Volume, at groupKey, f *listedGroup) error {
 	i, placed := slices.BinarySearchFunc(v.pgs, at.pg, byIndex)
 	var g *group
@@ -436,8 +435,8 @@ func (v *Volume) groupFrom(cfg *metadata.PGConfig) *group {
 	return g
 }
 
-// recount recomputes the derived counts. It also flags every copy as possibly lost by its node, so
-// that a copy that is re-created empty is not trusted until it has caught up (D3).
+// recount recomputes the counts of groups and segments after a recovery. It also flags every copy
+// as possibly lost, so that one re-created empty is not trusted until it has caught up (D3).
 func (s *State) recount() {
 	for _, n := range s.nodes.byID {
 		n.segments, n.departed = 0, 0
@@ -468,9 +467,9 @@ func (s *State) recount() {
 // members ignore the field.
 const keepFenceLevel = 7
 
-// settleFor lowers the LSN that a gateway must recover to open a group, because the records above
-// it are permanently lost (D14). Unless the command sets keep_fence, it also lifts the requirement
-// to fence every copy that remained when others were declared lost (R30).
+// settleFor accepts the permanent loss of a group's newest records, by lowering the LSN that a
+// gateway must recover to open the group (D14). After copies were declared lost, that gateway must
+// also fence every surviving copy (R30); settleFor waives this unless keep_fence is set.
 func (vs *volumes) settleFor(c *pb.SettleFor, version uint32) error {
 	v, err := vs.anyVolume(c.GetVolume())
 	if err != nil {
@@ -561,8 +560,8 @@ func longer(name, suffix string) string {
 	return name[:min(len(name), maxName-len(suffix)-1)] + "-" + suffix
 }
 
-// survivingVolumes returns a map that has 1 for each volume with a read quorum of copies left in at
-// least one group (see hasReadQuorum).
+// survivingVolumes maps to 1 each volume that still has a read quorum of copies in at least one
+// group (see hasReadQuorum). The value is an int so that callers can rank volumes by it.
 func (c *Census) survivingVolumes() map[block.VolumeID]int {
 	living := make(map[block.VolumeID]int)
 	for at, f := range c.groups {

@@ -87,9 +87,9 @@ func (vs *volumes) abandonCopies(c *pb.GiveUp) Result {
 	return g.continueWithout(lost, block.LSN(c.GetReached()))
 }
 
-// regroup implements abandonCopies for a command that names the new quorum set (L12). The set may
-// include copies that were outside the old one; recovery relies on their data from now on. Any
-// membership change in progress is finished or canceled.
+// regroup makes a group continue without its lost copies, using the quorum set that the command
+// names (L12). That set may include copies that were outside the old one; recovery relies on their
+// data from now on. Any membership change in progress is finished or canceled.
 func (g *group) regroup(c *pb.GiveUp, lost map[block.SegmentID]bool) Result {
 	v := g.volume
 	voters, err := segmentSet(c.GetVoters())
@@ -130,9 +130,9 @@ func (g *group) regroup(c *pb.GiveUp, lost map[block.SegmentID]bool) Result {
 	return g.continueWithout(lost, block.LSN(c.GetReached()))
 }
 
-// checkVoters validates the quorum set that a command has chosen. The argument named is the number
-// of segments that the command lists. If the set stays the same, a write quorum of it must not be
-// lost. Error kind: Invalid.
+// checkVoters validates chosen, the quorum set that a group is to use after losing copies. named is
+// how many segments the command listed for it. A new set may have no lost segment; if the set is
+// unchanged (same), a write quorum of it must survive. Error kind: Invalid.
 func (g *group) checkVoters(chosen []uint8, named int, lost map[block.SegmentID]bool, same bool) error {
 	left, need := 0, len(chosen)
 	for _, i := range chosen {
@@ -157,7 +157,7 @@ func (g *group) checkVoters(chosen []uint8, named int, lost map[block.SegmentID]
 	return block.Errorf(block.Invalid, "volume %s, group %v: the copies chosen to count toward quorums %s", g.volume.name, g.index, why)
 }
 
-// regrouped reports whether a command with these arguments has already been applied to the group.
+// regrouped reports whether regroup has already been applied with these arguments, as in a retry.
 func (g *group) regrouped(voters, lost map[block.SegmentID]bool, reached block.LSN) bool {
 	return !g.joint() && g.reached == reached && len(g.indexesOf(lost)) == 0 &&
 		len(g.voting()) == len(voters) && includes(g.voting(), g.indexesOf(voters))
@@ -197,8 +197,8 @@ func (g *group) changedSince(m block.MembershipEpoch) error {
 		g.volume.name, g.index, g.membership, m)
 }
 
-// continueWithout replaces the lost segments with empty ones and closes the volume. The next
-// gateway to open the group must recover at least up to the LSN reached.
+// continueWithout replaces the lost segments with empty ones and closes the volume. reached is the
+// lowest LSN up to which the next gateway must recover the group's log before using it.
 func (g *group) continueWithout(lost map[block.SegmentID]bool, reached block.LSN) Result {
 	v := g.volume
 	g.reached, g.own = reached, false

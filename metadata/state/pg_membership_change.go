@@ -64,9 +64,9 @@ type departed struct {
 // joint reports whether two quorum sets are in force.
 func (g *group) joint() bool { return len(g.sets) > 1 }
 
-// groupToChange returns the group that a command refers to. It checks the epochs that the command
-// quotes, and that the group is open or its volume is closed. Error kinds: NotFound, Stale,
-// NoSpace, Unavailable.
+// groupToChange returns the group that a command refers to, if its membership may change: the
+// command's epochs are current, and the group is open or its volume is closed. Error kinds:
+// NotFound, Stale, NoSpace, Unavailable.
 func (v *Volume) groupToChange(c *pb.GroupChange) (*group, error) {
 	g, err := v.quotedGroup(c)
 	if err != nil {
@@ -103,7 +103,7 @@ func (v *Volume) quotedGroup(c *pb.GroupChange) (*group, error) {
 	return g, nil
 }
 
-// changeOfWriter is like groupToChange, for a gateway's command about a change in progress. Error
+// changeOfWriter returns the group whose membership change a gateway's command continues. Error
 // kinds: Fenced if the gateway no longer has the volume open; otherwise as for groupToChange.
 func (v *Volume) changeOfWriter(c *pb.GroupChange) (*group, error) {
 	if err := v.checkOwner(block.VolumeEpoch(c.GetEpoch())); err != nil {
@@ -251,10 +251,10 @@ func spreadOf(zones []block.Zone) []int {
 // WellSpread reports whether copies in the given zones are spread as Spread requires of new groups.
 func WellSpread(zones []block.Zone) bool { return slices.Equal(spreadOf(zones), Spread(len(zones))) }
 
-// MayMeet reports whether copies in the given zones are spread widely enough: losing any zones must
-// cost no more copies than losing as many zones would cost a new group. For six copies, that means
-// at most two in a zone. Membership changes need only this weaker form of WellSpread, because
-// copies leave a zone one at a time, and span four zones in between.
+// MayMeet reports whether a membership change may leave a group's copies in the given zones. Losing
+// any n zones must cost no more copies than it could cost a newly placed group: for six copies, at
+// most two in a zone. This is weaker than WellSpread, because copies move out of a zone one at a
+// time, and span four zones meanwhile.
 func MayMeet(zones []block.Zone) bool {
 	lost, may, best := 0, 0, Spread(len(zones))
 	for i, n := range spreadOf(zones) {
@@ -319,9 +319,9 @@ func (v *Volume) cancelChange(c *pb.CancelChange, whileOpened bool) Result {
 	return Result{PG: g.view()}
 }
 
-// settle completes or cancels a change, leaving only the given quorum set in force. After a
-// replacement, the segment that is not in the set leaves the group. The segments of a dropped zone
-// stay in the group, outside the quorum set (R29).
+// settle completes or cancels a membership change, leaving only the given quorum set in force.
+// After a replacement, the segment that is not in the set leaves the group. The segments of a zone
+// dropped during an outage stay in the group, outside the quorum set (R29).
 func (g *group) settle(set []uint8) {
 	switch {
 	case g.smaller() == nil:
@@ -335,7 +335,7 @@ func (g *group) settle(set []uint8) {
 	g.raiseMembership()
 }
 
-// depart keeps the segments of set in the group, and queues the others to be dropped.
+// depart keeps the segments of set in the group, and queues the others for their nodes to delete.
 func (g *group) depart(set []uint8) {
 	stay := sliceutil.Map(set, func(i uint8) segment { return g.segments[i] })
 	for _, seg := range g.segments {

@@ -16,8 +16,8 @@ import (
 // maxSnapshots limits the snapshots of a volume.
 const maxSnapshots = 1000
 
-// noteSnapshot names a restore point in the volume's backup, so that it is kept. It refuses a
-// restore point that compaction may already have removed; see expireRestorePoints.
+// noteSnapshot creates a snapshot: it names a restore point in the volume's backup, which keeps the
+// point from expiring. It refuses a point that compaction may already have removed.
 func (v *Volume) noteSnapshot(c *pb.NoteSnapshot) error {
 	n := metadata.SnapshotFromPB(c.GetSnapshot())
 	if l := v.cluster.ledger; l != nil {
@@ -54,8 +54,8 @@ func (v *Volume) dropSnapshot(c *pb.DropSnapshot) error {
 	return nil
 }
 
-// expireRestorePoints allows the volume's gateway to compact its backup. From now on no restore
-// point older than the given time can become a snapshot, so the existing snapshots tell the gateway
+// expireRestorePoints forbids new snapshots of restore points older than the command's time. The
+// volume's gateway can then compact the backup safely, because the existing snapshots tell it
 // exactly which old restore points to keep (K10).
 func (v *Volume) expireRestorePoints(c *pb.ForgetMoments) error {
 	if v.epoch != block.VolumeEpoch(c.GetEpoch()) {
@@ -82,9 +82,8 @@ func (vs *volumes) Named(id block.VolumeID) ([]metadata.Snapshot, time.Duration,
 	return v.snapshots, time.Duration(v.forgotten), nil
 }
 
-// pinOrigin keeps the restore point from which the volume child is being created from expiring. If
-// the restore point belongs to no volume of this cluster, nothing compacts that backup, so no pin
-// is needed.
+// pinOrigin protects restore point o from expiry, because the new volume child is created from it.
+// If o belongs to no volume of this cluster, nothing compacts its backup, so no pin is needed.
 func (vs *volumes) pinOrigin(child block.VolumeID, o *metadata.Origin) error {
 	if l := vs.cluster.ledger; l != nil {
 		return l.MayClone(o)

@@ -165,9 +165,9 @@ func (vs *volumes) forgetSegments(c *pb.ForgetSegments) error {
 	return nil
 }
 
-// segmentRange holds the segments of one volume that a command names, and the range of their
-// groups. A node is told to drop the segments of adjacent groups together, so the range is short.
-// Searching only that range avoids a scan of a large volume for every thousand segments dropped.
+// segmentRange holds the segments of one volume that a node reports as deleted, and the range of
+// their groups. Nodes delete the segments of adjacent groups together, so the range is short, and
+// searching only it avoids a scan of the whole volume for each report.
 type segmentRange struct {
 	ids map[block.SegmentID]bool
 	pgs span
@@ -227,8 +227,8 @@ func (gs *groups) joins(number uint32) {
 	gs.nodes.byNumber[number].segments++
 }
 
-// leave subtracts copies from the volume's count for a node. The node's own segment count is
-// unchanged, because the node may still have to delete them.
+// leave subtracts copies from the number of this volume's copies on a node. The node's total over
+// all volumes is unchanged, because the node may still have to delete them.
 func (gs *groups) leave(number uint32, copies int) {
 	if gs.on[number] -= copies; gs.on[number] == 0 {
 		delete(gs.on, number)

@@ -15,11 +15,11 @@ import (
 // OneStepLevel is the first cluster version with the commands PlaceAgain and RebuildCopy.
 const OneStepLevel = 7
 
-// placeAgain moves a group that has never been opened to other nodes (L6). Only the gateway that
-// created the group can know that it was never opened. After sending the command, that gateway does
-// not open the group until the membership epoch has risen. So the epoch rises even if no copy
-// moves, which also makes a delayed duplicate of the command harmless. Error kinds: Fenced,
-// NotFound, Invalid; Stale if the chosen nodes have changed.
+// placeAgain moves a new group, which holds no data because it was never opened, to other nodes
+// (L6). Only the gateway that created the group can know that. It sends the command, and does not
+// open the group until the membership epoch has risen. So the epoch rises even if no copy moves,
+// which also makes a delayed duplicate of the command harmless. Error kinds: Fenced, NotFound,
+// Invalid; Stale if the chosen nodes have changed.
 func (v *Volume) placeAgain(c *pb.PlaceAgain) Result {
 	if err := v.checkOwner(block.VolumeEpoch(c.GetGroup().GetEpoch())); err != nil {
 		return refused(err)

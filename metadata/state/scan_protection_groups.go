@@ -19,13 +19,13 @@ type Seen struct {
 	metadata.Copies
 	// Reduced is set if the group has dropped a zone.
 	Reduced bool
-	// Marked is the set of copies on nodes that satisfied the first predicate passed to Mark. Noted
-	// is the set of copies on other nodes that satisfied the second.
+	// Marked and Noted are the group's copies on the first and on the second of the two sets of nodes
+	// that the caller selected for the scan (see Marks).
 	Marked, Noted uint32
 }
 
-// Marks selects up to two disjoint sets of nodes for a scan, by giving each node the first mark,
-// the second mark or none. Nodes that registered after the Marks was built have no mark.
+// Marks holds two disjoint sets of nodes whose copies a scan of groups looks for. Their nodes have
+// the "first mark" and the "second mark". Nodes that registered later are in neither set.
 type Marks struct {
 	of            []mark   // indexed by node number
 	zones         []uint16 // indexed by node number; equal for nodes of the same zone
@@ -56,8 +56,8 @@ func (m *Marks) zone(number uint32) uint16 {
 	return m.zones[number]
 }
 
-// Mark gives the first mark to the nodes that satisfy first, and the second mark to the other nodes
-// that satisfy second. The function second may be nil.
+// Mark selects two sets of nodes for a scan of groups: those that satisfy first, and the others
+// that satisfy second, which may be nil.
 func (ns *nodes) Mark(first, second func(block.NodeID) bool) Marks {
 	m, zones := Marks{of: make([]mark, ns.next), zones: make([]uint16, ns.next)}, make(map[block.Zone]uint16)
 	for _, n := range ns.byID {
@@ -74,8 +74,8 @@ func (ns *nodes) Mark(first, second func(block.NodeID) bool) Marks {
 	return m
 }
 
-// On counts the nodes that hold copies of the volume: marked counts the nodes with the first mark
-// in m, and noted those with the second.
+// On counts the nodes that hold copies of the volume, in each of m's two sets of nodes: marked for
+// the first set, and noted for the second.
 func (gs *groups) On(m *Marks) (marked, noted int) {
 	count := func(numbers []uint32) (has int) {
 		for _, n := range numbers {
@@ -112,9 +112,9 @@ func (v *Volume) Look(m *Marks, from block.PGIndex, most int, see func(*Seen) bo
 	})
 }
 
-// Affected is like Look, for callers that begin membership changes. It visits only the groups that
-// have no change in progress, and have a copy on a node with the first mark in m. It does not fill
-// in Seen.Copies.
+// Affected scans groups like Look, to find those that need a membership change. It visits only
+// groups with no change in progress, and with a copy in m's first set of nodes. It does not fill in
+// Seen.Copies.
 func (v *Volume) Affected(m *Marks, from block.PGIndex, most int, see func(*Seen) bool) (next block.PGIndex, more bool) {
 	return v.scan(from, most, func(g *group, s *Seen) bool {
 		if g.joint() {
@@ -182,8 +182,8 @@ func (g *group) fillCopies(m *Marks, s *Seen) {
 	}
 }
 
-// LackOf returns the Lack that a gateway would report if the given copy were incomplete. The second
-// result is false if the group has no such copy.
+// LackOf returns a report that marks copy r as incomplete, in the form that gateways send. The
+// second result is false if the group has no such copy.
 func (vs *volumes) LackOf(r metadata.SegmentRef) (l metadata.Lack, there bool) {
 	g := vs.Of(r.Volume).group(r.PG)
 	if i := g.indexOf(r.Segment); i >= 0 {
@@ -192,9 +192,9 @@ func (vs *volumes) LackOf(r metadata.SegmentRef) (l metadata.Lack, there bool) {
 	return l, false
 }
 
-// Returned calls see for each group that can take back a zone that the metadata service dropped
-// automatically (H28): all its dropped copies are on the nodes that have the first mark in there.
-// It examines only groups that have dropped a zone. from, most and the results are as for Look.
+// Returned calls see for each group whose automatically dropped zone can rejoin its quorum set
+// (H28), because all its copies in that zone are in the first set of nodes of the argument there.
+// from, most and the results page through the groups, as for Look.
 func (v *Volume) Returned(there *Marks, from block.PGIndex, most int, see func(block.PGIndex) bool) (next block.PGIndex, more bool) {
 	if v.deleting {
 		return 0, false
@@ -212,8 +212,7 @@ func (v *Volume) Returned(there *Marks, from block.PGIndex, most int, see func(b
 	return v.reduced[end], true
 }
 
-// outOn reports whether all the copies outside the quorum set are on nodes with the first mark in
-// m.
+// outOn reports whether all the copies outside the quorum set are in m's first set of nodes.
 func (g *group) outOn(m *Marks) bool {
 	for i, seg := range g.segments {
 		if !slices.Contains(g.sets[0], uint8(i)) && m.on(seg.node) != firstMark {

@@ -86,7 +86,7 @@ func (s *State) noteEvents(events []*pb.Event) {
 	}
 }
 
-// withLegacyEvents returns a copy of c whose events have the form that released members store.
+// withLegacyEvents returns a copy of c whose events have no codes, as older Raft members expect.
 func withLegacyEvents(c *pb.Command) *pb.Command {
 	c = proto.CloneOf(c)
 	for _, e := range slices.Concat([]*pb.Event{c.GetEvent()}, c.GetNoteEvents().GetEvents(), c.GetSetSettings().GetEvents()) {

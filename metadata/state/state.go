@@ -62,8 +62,8 @@ import (
 //	   and an opening may skip epochs.
 const Version = metadata.Level
 
-// The versions that introduced each feature. A command is judged by the version that it was written
-// in, so one that was refused is refused again in every replay of the log.
+// The versions that introduced each feature. Apply checks a command against the version that it was
+// written in, not the current one, so that a replay of the log refuses the same commands.
 const (
 	versionCancel = 4 // a change can be canceled while its volume is being opened
 

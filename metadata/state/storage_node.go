@@ -86,9 +86,8 @@ func (ns *nodes) register(c *pb.RegisterNode, toldAll bool) (n *node, doubted bo
 	return n, doubted, nil
 }
 
-// MayRegister checks that a registration is allowed. Error kinds: Mismatch, Invalid, NoSpace; Stale
-// if the directory is older than the node's last known state, and the daemon is new enough to
-// handle that.
+// MayRegister checks that a segment daemon may register. Error kinds: Mismatch, Invalid, NoSpace. A
+// rolled-back data directory is Stale, or Mismatch if the daemon predates cluster version 5.
 func (ns *nodes) MayRegister(r metadata.NodeRegistration) error {
 	if err := ns.checkIdentity(r); err != nil {
 		return err
@@ -110,8 +109,8 @@ func (ns *nodes) MayRegister(r metadata.NodeRegistration) error {
 	return nil
 }
 
-// checkIdentity checks the identity that a node claims, without regard to the age of its directory. Error
-// kinds: Mismatch, Invalid, NoSpace.
+// checkIdentity checks the node id, disk id and zone that a registering daemon claims. It does not
+// check for a rolled-back data directory. Error kinds: Mismatch, Invalid, NoSpace.
 func (ns *nodes) checkIdentity(r metadata.NodeRegistration) error {
 	if n := ns.byID[r.Node]; n != nil {
 		if err := checkReturn(n, r); err != nil {
@@ -162,8 +161,8 @@ func (ns *nodes) index(n *node) {
 	ns.byID[n.id], ns.byNumber[n.number], ns.byDisk[n.disk] = n, n, n
 }
 
-// takeAddress assigns the address to n, and takes it from any node that had it. The newest
-// registration wins; the wire protocol checks identities anyway (trap T27).
+// takeAddress assigns the address to n, and clears it on any other node. A wrong address is safe,
+// because the data protocol checks which node it has reached (trap T27).
 func (ns *nodes) takeAddress(n *node, address string) {
 	if n.address == address {
 		return

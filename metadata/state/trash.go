@@ -52,8 +52,8 @@ func (vs *volumes) deleteVolume(c *pb.DeleteVolume, version uint32) error {
 	return nil
 }
 
-// volumeForWriter is like liveVolume, but also returns a volume in the trash if a repair worker was
-// the last to open it, so that its repair can continue.
+// volumeForWriter looks up the volume that a gateway's command names. It refuses a deleted volume,
+// unless that is in the trash and was last opened by a repair worker, which may continue.
 func (vs *volumes) volumeForWriter(raw []byte) (*Volume, error) {
 	v, err := vs.keptVolume(raw)
 	if err == nil && v.trashed > 0 && !v.keeper {

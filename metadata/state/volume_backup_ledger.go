@@ -35,8 +35,8 @@ func (s *State) prepareLedger(c *pb.Command) {
 	}
 }
 
-// handOverVolumes moves each volume's snapshots and expiry time out of the Volume and into the
-// ledger of backup records.
+// handOverVolumes migrates each volume's snapshots, and the time before which its restore points
+// may have expired, to the ledger, which tracks backups from cluster version 7.
 func (s *State) handOverVolumes() {
 	all := s.volumes.sorted()
 	for _, v := range all {
@@ -61,8 +61,8 @@ func (s *State) recoverLedger() {
 	}
 }
 
-// restartLedger updates the backup records at the end of BeginAnew, which has closed every volume
-// and raised its epoch.
+// restartLedger updates each volume's backup record after a forced restart of the metadata service
+// (BeginAnew), which has closed every volume and raised its epoch.
 func (s *State) restartLedger() {
 	if s.ledger == nil {
 		return
@@ -75,8 +75,8 @@ func (s *State) restartLedger() {
 	s.ledger.Restart()
 }
 
-// updateLedger updates the backup records of the volume that command c may have changed, and of the
-// volumes in news.
+// updateLedger updates the backup record of the volume that command c may have changed, and those
+// of the volumes in news, which c is known to have changed.
 func (s *State) updateLedger(c *pb.Command, news []block.VolumeID) {
 	if s.ledger == nil {
 		return
@@ -160,8 +160,8 @@ func (s *State) applyBackup(op []byte) Result {
 	return Result{News: []block.VolumeID{v.id}}
 }
 
-// keepAtLeast raises the cluster's backup retention settings to keep, wherever keep is longer. keep
-// is the retention of an existing backup store that the cluster has claimed (K30).
+// keepAtLeast raises each of the cluster's backup retention settings to at least its value in keep,
+// the retention of an existing backup store that the cluster has taken over (K30).
 func (s *State) keepAtLeast(keep record.Retention) {
 	if keep == (record.Retention{}) {
 		return

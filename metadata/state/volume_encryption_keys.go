@@ -67,8 +67,8 @@ func (v *Volume) noteRewritten(c *pb.NoteRewritten) error {
 	return nil
 }
 
-// dropKeysBefore drops the data keys that are needed only by restore points from before the epoch
-// oldest.
+// dropKeysBefore drops the data keys that neither the volume nor its backup still needs. oldest is
+// the epoch of the backup's oldest restore point.
 func (v *Volume) dropKeysBefore(oldest block.VolumeEpoch) {
 	if n := v.since.unneeded(v.keys, oldest); n > 0 && !v.moved {
 		v.keys = v.keys.Without(n)
@@ -77,9 +77,8 @@ func (v *Volume) dropKeysBefore(oldest block.VolumeEpoch) {
 	}
 }
 
-// resetRewrite discards the record of re-encryption progress. It is called when the group is forced
-// to rely on copies that may predate the re-encryption, and so may need any of the remaining data
-// keys.
+// resetRewrite forgets how much of the volume has been re-encrypted with its newest data key. It is
+// called when a group must fall back on older copies, whose blocks may still use any key.
 func (v *Volume) resetRewrite() {
 	if v.keys != nil {
 		v.rewritten, v.since = 0, v.since.of(v.keys.Numbers[:1])
@@ -149,8 +148,8 @@ type keySince struct {
 	epoch block.VolumeEpoch
 }
 
-// keysSince holds a volume's keySince entries, in epoch order. An entry for the oldest remaining
-// data key means that older keys have been dropped.
+// keysSince is the history of a volume's completed key rotations, in epoch order. If it has an
+// entry for the volume's oldest remaining data key, still older keys have been dropped.
 type keysSince []keySince
 
 // unneeded returns how many of the oldest data keys are needed neither by the volume nor by any
@@ -175,8 +174,8 @@ func (s keysSince) gone(k *metadata.Keys) block.VolumeEpoch {
 	return 0
 }
 
-// of removes the entries for data keys that are not in keys, because a new key may reuse the number
-// of a dropped key.
+// of returns only the entries for the data keys in keys. The others must go, because a new key may
+// reuse the number of a dropped key.
 func (s keysSince) of(keys []block.KeyNumber) keysSince {
 	return slices.DeleteFunc(s, func(x keySince) bool { return !slices.Contains(keys, x.key) })
 }

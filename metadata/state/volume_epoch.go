@@ -10,8 +10,8 @@ import (
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
-// openVolume is the only command that changes a volume's epoch (R4). No client can read through a
-// repair worker, so an open by a worker leaves the volume's clean-shutdown flag as it was.
+// openVolume is the only command that changes a volume's epoch (R4). A repair worker serves no
+// reads, so when one opens the volume, the flag that records a clean close stays as it was.
 func (vs *volumes) openVolume(c *pb.OpenVolume) Result {
 	find := vs.liveVolume
 	if c.GetKeeper() {

@@ -13,7 +13,7 @@ type Farewell = repair.Purge
 // GrowEvery is the minimum time between two growth steps of a volume.
 const GrowEvery = repair.GrowEvery
 
-// The released functions.
+// Aliases of functions that have moved, kept for callers of earlier releases.
 var (
 	Bound     = repair.ApplyQuotas
 	Farewells = repair.DuePurges

@@ -84,7 +84,6 @@ func (b *Backend) Open(ctx context.Context, _ nbd.Caller, name string) (nbd.Devi
 	return &device{backend: b, disk: b.disks[e.Name]}, e, nil
 }
 
-// device is one connection's handle to a Disk.
 type device struct {
 	backend *Backend
 	disk    *Disk

@@ -43,7 +43,7 @@ func merge(changes []Change, m pack.MomentNumber) []pack.Version {
 			heap.Pop(live)
 			continue
 		}
-		// The latest change applies up to its end, or until a later change begins.
+		// The newest change that covers this block wins until it ends or a newer one begins.
 		until := end(top)
 		for _, i := range byStart {
 			if changes[i].Block >= until {

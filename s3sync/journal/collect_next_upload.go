@@ -24,9 +24,8 @@ type draft struct {
 	bytes  block.ByteCount
 }
 
-// Quiet reports whether nothing has happened since the last restore point that calls for another.
-// If the last point is incomplete and the next would be complete, a point is due even without
-// writes.
+// Quiet reports whether a new restore point would add nothing. It is false after a write, and also
+// if the last point could not be restored (it was incomplete) but a new one could.
 func (j *Journal) Quiet() bool {
 	due := j.lastIncomplete && len(j.unready) == 0 && j.incompleteReason == ""
 	return len(j.touched) == 0 && !due
@@ -38,13 +37,13 @@ func (j *Journal) Drafted() bool { return len(j.draft.points) > 0 }
 // Bytes returns the amount of data that is waiting to be packed.
 func (j *Journal) Bytes() block.ByteCount { return j.bytes + j.draft.bytes }
 
-// NotBefore raises the stored times of the following restore points to at least t, which the clock
-// had reached before it was set back. Lookups then know that the times before t occurred twice (K35).
+// NotBefore makes future restore points store a time of at least t, which the clock had reached
+// before it was set back. Lookups can then tell that earlier times occurred twice (K35).
 func (j *Journal) NotBefore(t time.Time) { j.notBefore = t }
 
-// Moment creates a restore point and returns it. The caller must have added every committed record
-// up to lsn, and no record issued after lsn. now is the gateway's clock reading from when lsn was
-// the last record.
+// Moment creates a restore point at lsn and returns it. The caller must have added every committed
+// record up to lsn, and none after it. now is the gateway's monotonic time at which lsn was the
+// last LSN issued.
 func (j *Journal) Moment(now time.Duration, wall time.Time, lsn block.LSN, size block.ByteCount) pack.Moment {
 	m := pack.Moment{Number: j.lastPoint.Number + 1, Time: wall.Round(0), LSN: lsn, Size: size, Origin: j.origin, Lacks: j.incompleteReason}
 	// Times must increase (K5). Round(0) has dropped the monotonic reading, which would hide a step
@@ -76,16 +75,16 @@ func (j *Journal) Moment(now time.Duration, wall time.Time, lsn block.LSN, size 
 	return m
 }
 
-// Confirmed reports whether the metadata service has confirmed the gateway's epoch in reply to a
-// request sent after the last restore point (K2). sent is when the last confirmed request was sent.
+// Confirmed reports whether the gateway is known to have still owned the volume at its last restore
+// point (K2). sent is when it sent the last request that confirmed its epoch.
 func (j *Journal) Confirmed(sent time.Duration) bool {
 	n := len(j.draft.cuts)
 	return n == 0 || sent > j.draft.cuts[n-1] || mutant.On(mutant.RestorePointUnconfirmed)
 }
 
-// Pack returns the next pack to store: its info, and its part for each group. sent is when the last
-// request that confirmed the gateway's epoch was sent. Restore points taken after that time are
-// marked incomplete.
+// Pack returns the next pack to store: its info, and its part for each group. sent is when the
+// gateway sent the last request that confirmed its epoch. Later restore points are marked
+// incomplete, because another gateway may have owned the volume by then.
 func (j *Journal) Pack(sent time.Duration) (pack.Info, []Part) {
 	d := j.draft
 	j.draft = draft{}

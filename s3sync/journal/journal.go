@@ -17,9 +17,9 @@ type Config struct {
 	GroupSize block.ByteCount
 	Epoch     block.VolumeEpoch
 	Writer    pack.Writer
-	// Follows is the newest pack of the history. It and the fields below, which come from that
-	// pack, are zero if the history is empty. If the backup was interrupted and is resumed, Follows
-	// may have the same Epoch and Writer as this Config.
+	// Follows is the newest pack in the backup. It and the fields below, which come from that pack,
+	// are zero if the backup is empty. If this gateway resumes its own interrupted upload, Follows may
+	// have the same Epoch and Writer as this Config.
 	Follows   pack.Name
 	Moment    pack.MomentNumber
 	Time      time.Time
@@ -31,7 +31,8 @@ type Config struct {
 type Journal struct {
 	cfg    Config
 	groups map[block.PGIndex]*group
-	// unready holds the groups that keep restore points from being complete.
+	// unready holds the groups whose current state the backup lacks. They make restore points
+	// incomplete.
 	unready          map[block.PGIndex]bool
 	changes          map[block.PGIndex][]Change // since the last restore point
 	bytes            block.ByteCount            // the size of changes
@@ -87,9 +88,9 @@ func New(cfg Config) *Journal {
 	return j
 }
 
-// Below sets the origin that future restore points refer to. The origin is the restore point that
-// the volume was made from, and supplies the blocks that the volume has not copied yet. o is nil if
-// there is none. A non-empty lacks marks future points as incomplete, and gives the reason.
+// Below sets the origin that future restore points refer to: the restore point that the volume was
+// made from, which supplies the blocks not copied yet. o is nil if there is none. If lacks is not
+// empty, future points are marked incomplete, with lacks as the reason.
 func (j *Journal) Below(o *pack.Origin, lacks string) { j.origin, j.incompleteReason = o, lacks }
 
 // Placed records that a group exists, which means that it has copies in the cluster.
@@ -103,8 +104,8 @@ func (j *Journal) Placed(g block.PGIndex) {
 }
 
 // Unplaced records that a group is in the backup but has no copies in the cluster. The caller must
-// have superseded all of the group's blocks with Read. If the group gets copies later, its backup
-// starts from its first record.
+// have overwritten all of the group's backed-up blocks, by calling Read. If the group gets copies
+// later, its backup starts from its first record.
 func (j *Journal) Unplaced(g block.PGIndex) {
 	x := j.groups[g]
 	x.at, x.consistentAt = 0, 0

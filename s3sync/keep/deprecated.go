@@ -18,7 +18,7 @@ type (
 	Sieve = retention.Filter
 )
 
-// The released functions and variables.
+// Aliases of functions and variables that have moved, kept for callers of earlier releases.
 var (
 	DefaultPolicy = retention.DefaultPolicy
 	Enough        = retention.Enough

@@ -37,7 +37,6 @@ func Retry(ctx context.Context, c clock.Clock, failed func(error), do func() err
 	}
 }
 
-// retryingStore is a store that retries its requests.
 type retryingStore struct {
 	Store
 	clock   clock.Clock

@@ -25,7 +25,7 @@ type Address struct {
 	// HostStyle puts the bucket in the host name, as Amazon expects. Most other servers expect it
 	// in the path.
 	HostStyle bool
-	// FromInstance takes the credentials from the instance that the program runs on.
+	// FromInstance takes the credentials from the cloud's instance metadata service, as on EC2.
 	FromInstance bool
 }
 

@@ -23,7 +23,7 @@ const (
 	// maxCachedPieces bounds the cached indexes of recently read groups, in index entries. An entry
 	// takes about 100 bytes.
 	maxCachedPieces = 1 << 20
-	// storeRetryTimeout is how long a request is retried. It is longer than any caller waits (B5).
+	// storeRetryTimeout is how long a store request is retried. Callers time out before that (B5).
 	storeRetryTimeout = 2 * time.Minute
 	// closeTimeout is how long Close waits for canceled requests. A system call on a hung mount cannot
 	// be canceled.
@@ -37,7 +37,7 @@ type Config struct {
 	Unlock view.Unlock // for encrypted volumes
 	Clock  clock.Clock
 	Logger *slog.Logger
-	// Bulk is the gateway's budget for bulk reads. If it is nil, the origin has its own.
+	// Bulk limits the gateway's background reads of the store. If it is nil, New sets its own limit.
 	Bulk *packread.Reader
 }
 

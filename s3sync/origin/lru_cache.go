@@ -58,7 +58,6 @@ func (c *cache[K, T]) get(ctx context.Context, k K, read func() (T, error)) (T, 
 	}
 }
 
-// reset empties the cache.
 func (c *cache[K, T]) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

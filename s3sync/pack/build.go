@@ -57,7 +57,6 @@ type Builder struct {
 	digest                  Digest // of the last pack
 }
 
-// maxSkipChunks is the upper bound of skipChunks.
 const maxSkipChunks = 15
 
 // NewBuilder returns a new Builder.

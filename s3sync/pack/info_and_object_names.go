@@ -36,8 +36,8 @@ type Name struct {
 // String returns "epoch.number".
 func (n Name) String() string { return fmt.Sprintf("%d.%d", n.Epoch, n.Number) }
 
-// Digest identifies a pack's contents, and through FollowsDigest those of its predecessors (K31).
-// It is the first eight bytes of the SHA-256 of the encoded Info. 0 means unknown.
+// Digest is a hash of a pack: the first eight bytes of the SHA-256 of its encoded Info. The Info
+// includes the previous pack's digest, so the packs form a hash chain (K31). 0 means unknown.
 type Digest uint64
 
 func digestOf(info []byte) Digest {
@@ -113,9 +113,9 @@ func fromNano(n int64) time.Time {
 type Position struct {
 	Group block.PGIndex
 	LSN   block.LSN
-	// Whole, if it is above LSN, is the position that the packs must reach before they hold a
-	// consistent state of the group. It is ahead when some blocks were read directly from the
-	// volume, as of a later LSN than the rest.
+	// Whole, if it is above LSN, is the LSN that the backup must reach before it holds a consistent
+	// state of the group. That happens when some blocks were read directly from the volume, and so are
+	// newer than the rest.
 	Whole block.LSN
 }
 
@@ -151,11 +151,10 @@ type Info struct {
 	// Keys are the wrapped keys of an encrypted volume. Without them, the volume could not be
 	// restored from the store alone.
 	Keys []byte
-	// FollowsDigest is the digest of the pack Follows.
+	// FollowsDigest is the digest of the previous pack, which the field Follows names.
 	FollowsDigest Digest
-	// Stored is the pack number up to which all packs of this epoch and writer had been stored when
-	// this pack was built. If such a pack is missing, it was lost, and not merely still in flight
-	// (K31).
+	// Stored is the number up to which this writer's packs of this epoch had all been uploaded when
+	// this pack was built. If one of those is missing, it was lost, not merely delayed (K31).
 	Stored Number
 	// PointsBefore is the number of complete restore points in the earlier packs of this epoch
 	// and writer. It is valid only if Counted is set.
@@ -165,8 +164,8 @@ type Info struct {
 	firstPoint MomentNumber
 }
 
-// FirstMoment returns the oldest restore point from which the pack may have data. That point need
-// not be listed in Moments.
+// FirstMoment returns the number of the oldest restore point from which the pack may have data. The
+// pack's own list of restore points, Moments, need not include that point.
 func (i *Info) FirstMoment() MomentNumber { return i.firstPoint }
 
 func (n Name) toPB() *packpb.Name {

@@ -28,10 +28,10 @@ type Manifest struct {
 	Runs       []Merged
 	Positions  []Position
 	Condemned  []Condemned
-	// Lost marks where the store has lost restore points. Each entry is the time of the last point
-	// before a loss, which extends to the next point in the store.
+	// Lost lists the periods whose restore points the store has lost. Each entry is the time of the
+	// last point before such a period, which lasts until the next point in the store.
 	Lost []time.Time
-	// LogDigest is the digest of the pack Log. Set the two together.
+	// LogDigest is the digest of the last compacted pack, which Log names. Set the two together.
 	LogDigest Digest
 	Gaps      []Gap
 }

@@ -15,8 +15,8 @@ const (
 	maxGap  = 64 * block.KiB
 )
 
-// Want selects blocks to read: Count blocks of a table entry (a Run of kind Data), after the first
-// Skip.
+// Want selects blocks to read from one range (a Run of kind Data) in a pack's table: it skips the
+// range's first Skip blocks, and takes the next Count.
 type Want struct {
 	Run   int // index in the table
 	Skip  block.Count
@@ -156,8 +156,8 @@ var ErrFiller = errors.New("it was already damaged when the backup was compacted
 
 const fillerText = "SXT LOST BLOCK\n"
 
-// Filler returns a placeholder for a damaged block whose checksum was sum. The placeholder never
-// matches sum, so reads of that version keep failing, also in older releases (K39).
+// Filler returns the data that compaction stores in place of a damaged block whose checksum was
+// sum. It never matches sum, so reads of the block keep failing, also in older releases (K39).
 func Filler(sum block.Sum) []byte {
 	b := make([]byte, block.Size)
 	if copy(b, fillerText); block.Checksum(b) == sum {

@@ -13,7 +13,8 @@ import (
 	"github.com/sextantdisk/sextant/volume"
 )
 
-// Control returns the backup agent's interface to the archive. It is for use within this module.
+// Control returns the interface through which the backup agent drives uploads. It is not a public
+// API.
 func (a *Archive) Control() uploadapi.Control { return control{a} }
 
 // control implements uploadapi.Control, which documents its methods.
@@ -21,7 +22,7 @@ type control struct{ a *Archive }
 
 func (c control) Open(v uploadapi.Volume) volume.Backup { return c.a.open(v) }
 
-// begun waits until an open volume's session has found the end of the stored history, and returns the session.
+// begun returns an open volume's upload session, once that has found where the stored backup ends.
 func (c control) begun(ctx context.Context, id block.VolumeID) (*session, error) {
 	var b *volumeBackup
 	for _, x := range c.a.volumes() {
@@ -163,7 +164,7 @@ func (r *recentSet) remove(id block.VolumeID) {
 
 func (r *recentSet) has(id block.VolumeID) bool { return r.young[id] || r.old[id] }
 
-// noRecords is a cluster that keeps no backup records.
+// noRecords stands in for a metadata service that is too old to track backups.
 type noRecords struct{}
 
 func (noRecords) Generation() record.Generation { return 0 }

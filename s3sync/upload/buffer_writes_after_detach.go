@@ -9,13 +9,13 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// maxTails limits how many running sessions of one volume may buffer writes in a tail. Otherwise
-// attaching and detaching repeatedly during an outage would use unbounded memory (K6).
+// maxTails limits how many upload sessions of one volume may hold writes in memory after a detach.
+// Otherwise repeated attaching during an outage would use unbounded memory (K6).
 const maxTails = 3
 
-// tail buffers the writes to a volume that was closed before its backup session had begun.
-// Beginning a session takes several requests. Without the buffer, a briefly attached volume would
-// have to be reopened to be backed up.
+// tail buffers the writes to a volume that was closed before its upload session was ready, which
+// takes several requests. Without the buffer, a briefly attached volume would have to be reopened
+// to be backed up.
 type tail struct {
 	cut    volume.Cut
 	at     time.Time
@@ -29,8 +29,9 @@ type groupTail struct {
 	pages []volume.Records
 }
 
-// takeTail collects all records since the volume was opened from the gateway's memory. It returns
-// nil if nothing was written, or if the records would not make a complete restore point.
+// takeTail copies out of the gateway's memory all writes since the volume was opened, for upload
+// after it closes. It returns nil if there are none, or they would not make a complete restore
+// point.
 func (s *session) takeTail() *tail {
 	if !s.first || s.tap.Again() {
 		return nil
@@ -70,8 +71,8 @@ func (t *tail) release() {
 	}
 }
 
-// replayTailLocked adds the writes buffered in the tail, if any, to the journal, and takes the
-// session's last restore point from them.
+// replayTailLocked adds to the journal any writes that were buffered when the volume closed (see
+// tail), and takes the session's last restore point from them.
 func (s *session) replayTailLocked() {
 	t, j := s.mu.tail, s.mu.journal
 	if t == nil {

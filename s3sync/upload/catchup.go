@@ -20,8 +20,8 @@ import (
 const (
 	// maxCatchUps limits how many groups whose backup is behind can catch up concurrently.
 	maxCatchUps = 2
-	// catchPause is the shortest pause between two attempts to catch up a group. feed polls for
-	// free memory ten times as often.
+	// catchPause is the shortest pause between two attempts to catch up a group's backup. The method
+	// feed polls for free memory ten times as often.
 	catchPause = time.Second
 	// maxBackoff is the longest pause between two attempts to catch up a group.
 	maxBackoff = 10 * time.Minute
@@ -127,9 +127,9 @@ func (s *session) feed(f func()) error {
 	}
 }
 
-// invalidate marks a group's blocks in the backup as stale before they are uploaded again. If the
-// upload is interrupted, the next session then restarts it from the beginning. invalidate reports
-// whether an earlier attempt to catch up this group has failed.
+// invalidate marks a group's blocks in the backup as stale before they are uploaded again, so that
+// a later session starts over if the upload is interrupted. It reports whether an earlier attempt
+// to catch up this group has failed.
 func (s *session) invalidate(i block.PGIndex) (retry bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -156,9 +156,9 @@ func (s *session) readAll(i block.PGIndex, from block.LSN) error {
 	return s.feed(func() { s.mu.journal.Skip(i, upTo) })
 }
 
-// readUnplaced handles a group that is in the backup, but has no copies in the cluster. It
-// supersedes the group's blocks in the backup with those of the restore point that the volume was
-// made from.
+// readUnplaced handles a group that is in the backup, but has no copies in the cluster. Such a
+// group reads from the restore point that the volume was made from, so readUnplaced overwrites the
+// group's blocks in the backup with that data.
 func (s *session) readUnplaced(i block.PGIndex) error {
 	if err := s.readLeaves(i, s.allLeaves(), s.invalidate(i)); err != nil {
 		return err
@@ -193,8 +193,8 @@ func (s *session) readChanged(i block.PGIndex, after block.LSN) error {
 	if err != nil {
 		return err
 	}
-	// after is 0 if the backup has nothing of the group: in a first upload, or in a reset (a full
-	// re-upload). Only a reset that is retrying the group tolerates unreadable blocks.
+	// Tolerate unreadable blocks only in a full re-upload (a reset) that has already failed on this
+	// group. after is 0 if the backup has nothing of the group.
 	s.mu.Lock()
 	tolerant := s.mu.reset && after == 0 && !s.mu.retryAt[i].IsZero()
 	s.mu.Unlock()

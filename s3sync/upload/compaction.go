@@ -36,8 +36,8 @@ func (p *Plan) stays() time.Duration {
 
 // compactionSchedule decides when a session compacts.
 type compactionSchedule struct {
-	// examined is when the backup was last examined for expired data, on the Elapsed clock. It is
-	// valid if policy, the retention at that time, is set.
+	// examined is when the backup was last checked for expired data, in monotonic time. policy is the
+	// retention policy of that check, or zero if there has been none.
 	examined time.Duration
 	policy   retention.Policy
 	// seen is the session's status at the last successful compaction. left is that compaction's
@@ -85,8 +85,8 @@ func (s *session) compactLoop() {
 	for clock.Sleep(s.ctx, s.a.cfg.Clock, compactCheckInterval) {
 		st, plan := s.status(), s.a.plan.Load()
 		due, examine := schedule.due(s.a.cfg.Clock.Elapsed(), st, plan)
-		// Without a backup record in the metadata service, the session knows that it owns the
-		// stored history only once it has stored a pack itself.
+		// If the metadata service does not track backups, a session may compact only after it has
+		// uploaded a pack, which shows that the backup in the store is its own.
 		if !due || authority == nil && st.Packs == 0 {
 			continue
 		}
@@ -146,7 +146,8 @@ func (t legacyCalls) named(ctx context.Context, before time.Time) ([]pack.Moment
 	return sliceutil.Map(all, func(n metadata.Snapshot) pack.MomentNumber { return n.Moment }), err
 }
 
-// looked releases the data keys and the origin that no restore point needs any more.
+// looked is called with the oldest remaining restore point. It releases the encryption keys, and
+// the restore point that the volume was made from, once the backup no longer needs them.
 func (t legacyCalls) looked(ctx context.Context, oldest pack.Moment, whole bool) error {
 	if k := t.tap.Keys(); k != nil && len(k.Numbers) > 1 {
 		if err := t.tap.Oldest(ctx, oldest.LSN.Epoch()); err != nil {

@@ -20,14 +20,14 @@ const (
 	// last check. Each check costs a few listings.
 	checkEvery = 5 * time.Minute
 	idleEvery  = time.Hour
-	// lostAfterUrgent is the shortest time that an object must be missing to count as lost. It
-	// replaces record.LostAfter if uploading the volume again costs little, or if the cluster keeps
-	// no backup records.
+	// lostAfterUrgent is the shortest time that an object must be missing to count as lost. It is used
+	// instead of the longer record.LostAfter if uploading the volume again costs little, or if the
+	// metadata service does not track backups.
 	lostAfterUrgent = 5 * time.Second
 	// resetRate is the assumed speed of a reset (a full re-upload), in bytes per second.
 	resetRate = 100 * block.MiB
-	// recheckEvery is the pause after a check that failed or found an object missing. recheckUrgent
-	// replaces it while a snapshot is waiting.
+	// recheckEvery is the pause after a check of the store that failed or found an object missing.
+	// recheckUrgent is used instead while a request for a snapshot waits for the check.
 	recheckEvery  = 30 * time.Second
 	recheckUrgent = time.Second
 )
@@ -48,9 +48,9 @@ func (d *suspectedLoss) proves(key objstore.Key, now, within time.Duration) bool
 	return now-d.since >= within
 }
 
-// lostAfterAsked returns how long an object must be missing to count as lost while a snapshot is
-// waiting. That is about as long as a full re-upload of the volume takes: if the object counts as
-// lost, the snapshot has to wait for such an upload instead.
+// lostAfterAsked returns how long an object must be missing to count as lost while a snapshot
+// request is waiting. A loss forces a full re-upload of the volume, so it is worth waiting for the
+// object about as long as that upload would take.
 func (s *session) lostAfterAsked() time.Duration {
 	v := s.tap.Volume()
 	s.mu.Lock()
@@ -116,13 +116,13 @@ func (s *session) checkLoop() {
 // checker checks that the chain of packs in the store is unbroken up to a target pack.
 type checker struct {
 	*session
-	// target stays the same until a check succeeds. If it advanced with the uploads, a store whose
-	// listings lag might never list the target.
+	// target is the newest pack to check. It stays the same until a check succeeds. If it advanced
+	// with the uploads, a store whose listings lag might never list it.
 	target pack.Name
 	loss   suspectedLoss
 }
 
-// check returns 0 if the history is intact up to the target, or else the pause before the next
+// check returns 0 if the store has every pack up to c.target, or else the pause before the next
 // check. It restarts the session once an object has been missing for long enough to count as lost.
 func (c *checker) check(urgent bool) (pause time.Duration) {
 	if c.target == (pack.Name{}) {
@@ -156,9 +156,9 @@ func (c *checker) check(urgent bool) (pause time.Duration) {
 	return pause
 }
 
-// known builds the volume's backup record from the session's own state, without asking the metadata
-// service. The session's packs up to the target are stored, and no later session can exist while
-// this gateway holds the volume.
+// known builds the volume's backup record locally, instead of fetching it from the metadata
+// service. That is safe because the session has stored its packs up to c.target, and no later
+// session can exist while this gateway holds the volume.
 func (c *checker) known() record.Record {
 	c.mu.Lock()
 	defer c.mu.Unlock()

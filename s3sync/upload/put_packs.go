@@ -17,8 +17,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// confirmAll is a lease confirmation time later than any restore point. Passing it to Journal.Pack
-// marks all restore points as taken under the lease (K2).
+// confirmAll is a time later than any restore point. Passing it to Journal.Pack asserts that the
+// gateway held the volume's lease at all of the pack's restore points (K2).
 const confirmAll = 1<<63 - 1
 
 // pendingPack is a pack that was built, but is not stored yet or waits for an earlier pack to be
@@ -186,7 +186,8 @@ func (s *session) advanceLocked() {
 		if m := &f.points[i]; m.Lacks == "" {
 			head.Point, st.Saved = client.PointOf(*m), m.Taken()
 			s.mu.repairs.settle(m.Number)
-			// Only a complete restore point reduces the backup lag that Status.Since reports.
+			// Advance the time up to which writes are known to be backed up (Status.Since). Only a complete
+			// restore point counts.
 			if s.mu.since = f.began; i == len(f.points)-1 {
 				s.mu.since = f.ended
 			}

@@ -18,8 +18,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// drainTimeout is how long a new session waits for an earlier session that stores nothing. Data
-// that the earlier session leaves unstored is read from the segments again.
+// drainTimeout is how long a new upload session waits for an earlier one that makes no progress.
+// Data that the earlier session fails to upload is read from the segments again.
 const drainTimeout = 10 * time.Second
 
 // resume finds the end of the stored history, registers the session with the metadata service, and
@@ -37,8 +37,8 @@ func (s *session) resume() error {
 	}
 	r := resumer{session: s, proven: s.lost != ""}
 	note := func(err error) {
-		// If the volume is already closed, retry only during an outage. After any other error, give
-		// up: the backup record still shows that an upload is needed.
+		// If the volume is already closed, retry only while the error is an outage. Giving up is safe,
+		// because the metadata service still records that the volume needs an upload.
 		outage := errors.Is(err, block.Unavailable) && !errors.Is(err, block.Stale)
 		if s.setError(err); err != nil && !outage && s.closed() {
 			s.cancel()
@@ -150,8 +150,8 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	if f := client.PackOf(found.Foreign); f != (record.Pack{}) && (rec.Judge(f) == record.Foreign || !rec.Repair().Reset) {
 		return startPlan{}, r.reportForeign(rec, found.Foreign)
 	}
-	// A fenced session's last packs can reach the store after the volume's backup was deleted.
-	// Their missing predecessors are then not a loss.
+	// A fenced gateway's last packs can reach the store after the volume's backup was deleted. The
+	// packs before them are then missing because of the deletion, and were not lost.
 	deleted := rec.Fenced && rec.Incomplete && rec.Head == (record.Head{}) && !rec.OwesAdoption()
 	if found.Lost != "" && !deleted && !slices.Contains(reported, found.Lost) {
 		within := record.LostAfter
@@ -163,15 +163,15 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 		if !r.proves(found.Lost, within) {
 			return startPlan{}, r.suspect(found.Lost)
 		}
-		// Report the damage first, because Begin rewinds the backup record to before the lost
-		// object.
+		// Report the damage first. Registering the session (Begin) resets the metadata service's record
+		// of the backup to before the lost object.
 		d := record.Damage{Object: string(found.Lost), Detail: "the object is missing or unreadable"}
 		if rec, err = o.Records.ReportDamage(r.ctx, rec.Generation, rec.Volume, d); err != nil {
 			return startPlan{}, err
 		}
 	}
-	// The history is not intact if it ends with a superseded session's pack. That happens if the
-	// manifest of that session's reset (full re-upload) reached the store after a takeover.
+	// The backup is not intact if its last pack is from a session that has been replaced. That happens
+	// if that session began a full re-upload whose manifest arrived after the takeover.
 	wrote := r.backup.lastBuilt()
 	intact := found.Lost == "" && found.Foreign == pack.Name{} && (found.End.Name == pack.Name{} || rule.Judge(found.End.Name) == packchain.Eligible)
 	reset := !intact || rec.Repair().Reset && !found.End.Resetting()
@@ -191,9 +191,9 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	return p, nil
 }
 
-// beginUnrecorded is begin for a cluster that keeps no backup records. All sessions of the open
-// volume then share the volume's epoch and one writer ID, because readers accept only one writer
-// per epoch (K9).
+// beginUnrecorded begins an upload session in a cluster whose metadata service does not track
+// backups. All sessions of the open volume then share the volume's epoch and one writer ID, because
+// readers accept only one writer per epoch (K9).
 func (r *resumer) beginUnrecorded() (startPlan, error) {
 	self, wrote := record.Session{Epoch: r.tap.Volume().Epoch, Writer: r.backup.writer}, r.backup.lastBuilt()
 	found, err := r.survey(&packchain.Rule{Judge: func(n pack.Name) packchain.Verdict {
@@ -230,8 +230,8 @@ func (r *resumer) proves(key objstore.Key, within time.Duration) bool {
 	return r.proven
 }
 
-// reportForeign handles a pack of an unknown writer. Error kinds: Held if it stops the backup;
-// Unavailable if it does not, or not certainly.
+// reportForeign reports a pack in the store that this cluster did not write. Error kinds: Held if
+// the backup must stop until the operator acts; Unavailable if a retry may succeed.
 func (s *session) reportForeign(rec record.Record, foreign pack.Name) error {
 	advice := "Stop the other cluster, then set backup= to another prefix"
 	if s.closed() {
@@ -276,20 +276,20 @@ func planStart(found *packchain.Survey, self record.Session, wrote lastPack, hig
 	sameNames := client.PackOf(wrote.name).Session() == self
 	switch {
 	case sameNames && wrote.name != end.Name:
-		// The packs that were built but are missing may still arrive, so their names cannot be
-		// reused.
+		// An earlier session built packs that the store does not list. They may still arrive, so continue
+		// after them instead of reusing their names.
 		p.journal.Follows = wrote.name
 	case reset && !sameNames:
-		// The new manifest lists this session's pack 1 as already compacted, which atomically hides
-		// all older log packs from readers. Pack 1 itself is never written.
+		// A full re-upload writes a manifest that lists this session's pack 1 as already compacted, which
+		// atomically hides all older packs from readers. Pack 1 itself is never written.
 		p.journal.Follows = pack.Name{Epoch: self.Epoch, Number: 1, Writer: p.journal.Writer}
 	case reset:
 	case end.Name == pack.Name{} || p.journal.Moment == end.Last:
 		return p
 	}
-	// If this is not a reset, the store lacks only the newest restore points, as when it was copied
-	// while in use. The session records the gap, and catches up each group from its last stored
-	// LSN.
+	// Either a full re-upload begins, or the store lacks the newest restore points, as when it was
+	// copied while in use. Skip their numbers and record the gap. In the second case, each group
+	// catches up from its last stored LSN.
 	p.journal.Moment = max(p.journal.Moment, end.Highest) + packchain.Skip
 	p.journal.Lacks = true // a restore point is due even if no client writes
 	p.gap = packchain.Gap{To: p.journal.Follows, Reset: reset, Next: p.journal.Moment + 1}

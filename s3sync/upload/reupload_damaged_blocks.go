@@ -18,8 +18,8 @@ type repairs struct {
 	// number of the last report whose repair is in a stored, complete restore point.
 	accepted, done record.DamageNumber
 	unread         map[block.PGIndex][]blocks // still to be read from the volume
-	// after is the last restore point that may lack repaired blocks. due is set until a later
-	// one is taken.
+	// after is the last restore point that may predate the re-upload of the damaged blocks. due is set
+	// until a later point is taken.
 	after pack.MomentNumber
 	due   bool
 	err   error // why some blocks could not be read

@@ -92,8 +92,8 @@ func (s *session) cut() (volume.Cut, time.Time) {
 // takeAllLocked adds each group's committed records, up to LSN upTo, to the journal.
 func (s *session) takeAllLocked(upTo block.LSN) {
 	j := s.mu.journal
-	// Call Lacks before listing the groups. Copying from the origin creates groups, so the list is
-	// complete only if the copying had already finished.
+	// Lacks reports whether a restored volume is still copying its data from the backup. Call it
+	// before listing the groups: the copy creates groups, so the list is complete only afterward.
 	lazy := s.tap.Lacks()
 	all := !s.mu.groupsKnown || len(j.Unready()) > 0 || len(s.mu.repairs.unread) > 0
 	s.tap.Groups(!all, func(i block.PGIndex, open bool, end block.LSN) {
@@ -101,8 +101,8 @@ func (s *session) takeAllLocked(upTo block.LSN) {
 		if s.mu.placed[i] = true; !open {
 			return
 		}
-		// end is where the group's log ended when the volume was opened. After an earlier session
-		// or a pause in the backup, the records in memory no longer reach back that far.
+		// end is where the group's log ended when the volume was opened. After an earlier session or a
+		// pause in the backup, the gateway no longer holds the records since then, so ask again.
 		if state, _ := j.State(i); state == journal.Unopened && (!s.first || s.tap.Again()) {
 			if end = s.tap.Keep(i); end == 0 {
 				return
@@ -121,13 +121,13 @@ func (s *session) takeAllLocked(upTo block.LSN) {
 			s.clearLocked(i, lazy)
 		}
 	}
-	// A group that has no copies needs no repair: no new restore point reads its damaged blocks.
+	// Drop the repairs of groups that have no copies: no new restore point uses their blocks.
 	maps.DeleteFunc(s.mu.repairs.unread, func(i block.PGIndex, _ []blocks) bool { return !s.mu.placed[i] })
 }
 
-// clearLocked supersedes the backed-up blocks of a group that has no copies in this cluster.
+// clearLocked overwrites, in the backup, the blocks of a group that has no copies in this cluster.
 // Otherwise blocks that another cluster uploaded would appear in new restore points (K39). lazy is
-// set if the volume still reads from its origin.
+// set if the volume is still copying data from the restore point that it was made from.
 func (s *session) clearLocked(i block.PGIndex, lazy bool) {
 	switch {
 	case s.mu.catching[i]:
@@ -159,7 +159,8 @@ func (s *session) originOf(o *metadata.Origin) (*pack.Origin, string) {
 	return &pack.Origin{Cluster: o.Cluster, Volume: o.Volume, Moment: o.Moment, Time: o.Time, LSN: o.LSN}, ""
 }
 
-// countLocked returns how much of the session's data waits to be stored, and updates the archive's sum.
+// countLocked returns the bytes that the session has yet to upload, and updates the gateway's
+// total.
 func (s *session) countLocked() block.ByteCount {
 	s.setCountedLocked(s.mu.inFlightBytes + s.mu.journal.Bytes())
 	return s.mu.counted

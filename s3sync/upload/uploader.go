@@ -41,7 +41,7 @@ type Config struct {
 	Plan   func() (Plan, error)
 	Clock  clock.Clock
 	Logger *slog.Logger
-	// Uplink connects the archive to the backup agent. Only this module can set it.
+	// Uplink holds the options that the gateway's backup agent supplies. It is not a public API.
 	Uplink uploadapi.Options
 }
 
@@ -50,15 +50,15 @@ const (
 	DefaultEvery = 5 * time.Second
 	// pointInterval is how often a restore point is taken while writes are being committed.
 	pointInterval = time.Second
-	// busyInterval replaces it after a restore point that has filled a pack, and then doubles. A group
-	// keeps only 64 MiB of records in memory, which a fast client writes in less than pointInterval.
+	// busyInterval replaces pointInterval after a restore point has filled a pack, and then doubles. A
+	// group keeps only 64 MiB of records in memory, which a fast client writes in under a second.
 	busyInterval = pointInterval / 8
 	// packBytes is the amount of data that triggers a pack before Plan.Every has elapsed.
 	packBytes = 16 * block.MiB
 	// waitingBytes bounds the data of a volume that waits to be stored, including packs in flight
 	// (K6).
 	waitingBytes = 128 * block.MiB
-	// fullVolumes is how many times that amount may wait for all volumes together.
+	// fullVolumes times waitingBytes bounds the data awaiting upload for all volumes together.
 	fullVolumes = 8
 	// maxPutsInFlight is the maximum number of a volume's packs in flight (K8).
 	maxPutsInFlight = 4
@@ -114,8 +114,8 @@ func New(cfg Config) *Archive {
 	return a
 }
 
-// exceeds reports whether the data that waits in a session, or in all sessions together, is above its
-// bound divided by part (K6).
+// exceeds reports whether the data awaiting upload is above 1/part of its memory limit, either in
+// one session, which holds own bytes, or in all sessions together (K6).
 func (a *Archive) exceeds(own, part block.ByteCount) bool {
 	bound := a.cfg.Uplink.WaitingBytes
 	return own > bound/part || block.ByteCount(a.waiting.Load()) > fullVolumes*bound/part
@@ -203,8 +203,8 @@ func (a *Archive) start(s *session) {
 	})
 }
 
-// Confirm renews the leases of all volumes now. The metadata service thus learns at once which
-// restore points are stored, and can notify callers that wait for one.
+// Confirm renews the leases of all volumes now. A renewal reports the backup's progress, so the
+// metadata service can at once notify callers that wait for a restore point to be stored.
 func (a *Archive) Confirm() {
 	for _, b := range a.volumes() {
 		_ = b.tap.Confirm() // on failure, the next regular lease renewal has the same effect

@@ -21,8 +21,8 @@ type volumeBackup struct {
 	number uint64 // orders the volumes of an archive
 	tap    uploadapi.Volume
 	opened time.Time
-	// writer is the writer ID in the pack names of all sessions, if the cluster keeps no backup
-	// records.
+	// writer is the writer ID that all of the volume's upload sessions put in pack names, if the
+	// metadata service does not track backups.
 	writer record.Writer
 	// hurried is set while a caller waits for everything to be stored.
 	hurried atomic.Bool
@@ -59,8 +59,8 @@ func newVolumeBackup(a *Archive, t uploadapi.Volume) *volumeBackup {
 	return b
 }
 
-// applyPlan starts, restarts or stops the volume's session if the backup settings or the cluster's
-// backup generation have changed.
+// applyPlan starts, restarts or stops the volume's upload session if the backup settings have
+// changed, or the cluster's knowledge of the store was invalidated (see record.Generation).
 func (b *volumeBackup) applyPlan() {
 	defer b.changed.notify()
 	b.mu.Lock()

@@ -203,8 +203,8 @@ func (s *session) reportLocked() record.Report {
 	}
 }
 
-// generation returns the generation of the volume's backup record (see record.Generation), or 0 if
-// the cluster keeps no backup records.
+// generation returns the record.Generation that the session's reports must carry to be accepted, or
+// 0 if the metadata service does not track backups.
 func (s *session) generation() record.Generation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -235,8 +235,8 @@ func (s *session) commit(ctx context.Context) error {
 	return err
 }
 
-// outdated reports whether the cluster's backup generation has advanced since the session read the
-// volume's backup record, for example because the store's address changed.
+// outdated reports whether the cluster's knowledge of the backup store was invalidated after the
+// session read the volume's backup record, for example because the store's address changed.
 func (s *session) outdated() bool {
 	now := s.a.cfg.Uplink.Cluster.Generation()
 	s.mu.Lock()
@@ -304,7 +304,7 @@ func (s *session) due() bool {
 	return s.dueLocked()
 }
 
-// idle reports whether there is nothing to take or pack until a client writes.
+// idle reports whether the session has no work to do until a client writes.
 func (s *session) idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -341,9 +341,9 @@ func (s *session) Last() {
 	s.mu.last = true
 }
 
-// Over stops taking restore points. Those already taken are still stored. had reports whether the
-// gateway still held the lease. If it did, a session that has buffered writes (see tail) but has
-// not begun yet keeps trying to begin, so that it can store them.
+// Over stops taking restore points. Those already taken are still uploaded. had is whether the
+// gateway still held the volume's lease. If so, a session that is still starting keeps trying, so
+// that it can upload the writes that it has buffered (see tail).
 func (s *session) Over(had bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -60,7 +60,7 @@ func (v Volume) putNumbered(ctx context.Context, folder string, number uint64, t
 	if err := v.Store.Put(ctx, key, text); !errors.Is(err, block.Exists) {
 		return err
 	}
-	// A number always stands for the same text, so an object that differs is damaged.
+	// The key exists. Its content never changes, so an object that differs is damaged: replace it.
 	there, err := v.Store.Get(ctx, key, 0, block.ByteCount(len(text)))
 	if err == nil && bytes.Equal(there, text) || err != nil && !Unreadable(err) {
 		return err

@@ -21,7 +21,7 @@ type Summary struct {
 	// newest were taken.
 	Count       int
 	First, Last time.Time
-	// Lost and Fallback are as in History.
+	// Lost and Fallback report a lost object and an unreadable manifest; see History's methods.
 	Lost, Fallback Fault
 }
 
@@ -42,8 +42,8 @@ func (s *Summary) addPoint(m pack.Moment) {
 	s.add(p)
 }
 
-// Summary summarizes the history. It reads from the store only for a compacted run that has the
-// newest restore point, or that may have points written by another cluster.
+// Summary summarizes the history, mostly from memory. It reads a compaction's output from the store
+// only if that has the newest restore point, or may have points written by another cluster.
 func (h *History) Summary() (Summary, error) {
 	s := Summary{Name: h.name, Size: h.Size(), Lost: h.lost, Fallback: h.fallback}
 	for _, l := range h.layers {
@@ -123,8 +123,8 @@ func (p *Packs) summarizeState(ctx context.Context, v Volume, state *State) (Sum
 	return s, err
 }
 
-// summarizeSession returns the count, and as MinTime and MaxTime the first and last time, of the
-// restore points in consecutive packs of one session.
+// summarizeSession summarizes the restore points in log, the consecutive packs of one upload
+// session. It sets only Count, and MinTime and MaxTime to the times of the first and last point.
 func (p *Packs) summarizeSession(ctx context.Context, v Volume, log []Listed) (pack.Points, error) {
 	packs, err := p.openAll(ctx, v, slices.Compact([]Listed{log[0], log[len(log)-1]}))
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 type State struct {
 	Manifest *pack.Manifest // the newest readable one; nil if nothing was compacted yet
 	Log      []Listed       // the log packs after it, oldest first
-	// Lost is a missing or damaged pack before which the history ends, or the zero Name.
+	// Lost, if not zero, is a missing or damaged pack. The readable history ends just before it.
 	Lost pack.Name
-	// Fallback is the newest manifest's fault if that manifest is unreadable; otherwise its Err is
-	// nil. The state may then be outdated, so nothing may be deleted on the basis of it (K40).
+	// Fallback says why the newest manifest is unreadable; its Err is nil if it was read. A State from
+	// an older manifest may be outdated, so nothing may be deleted on the basis of it (K40).
 	Fallback Fault
 }
 
@@ -45,7 +45,7 @@ func (p *Packs) find(ctx context.Context, v Volume) (s State, err error) {
 		return State{}, err
 	}
 	if s.Manifest != nil && len(s.Log) == 0 || s.Lost != (pack.Name{}) {
-		// The listing may be older than the manifest, or may have missed a pack as it arrived.
+		// List again: the first listing may predate the manifest, or have missed a pack in flight.
 		log = listing{volume: v, folder: pack.Log}
 		if err := p.findLog(ctx, &s, &log); err != nil {
 			return State{}, err
@@ -64,8 +64,8 @@ func (s *State) base() pack.Name {
 	return s.Manifest.Log
 }
 
-// findLog continues a listing down to the last compacted pack, and sets s.Log and s.Lost. It does not
-// page through the older packs that wait for deletion, of which a busy volume has 17,280.
+// findLog lists the uploaded packs back to the last compacted one, and sets s.Log and s.Lost. It
+// stops there, because a busy volume has a day's worth of older packs (17,280) awaiting deletion.
 func (p *Packs) findLog(ctx context.Context, s *State, log *listing) error {
 	if err := log.downTo(ctx, s.base()); err != nil {
 		return err

@@ -15,16 +15,17 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Locate finds the objects of the history that a rule accepts, and reports the first one that is
-// missing. It opens only the first pack of each session. It is for use within this module.
+// Locate finds the objects of the volume's backup that r accepts as this cluster's, and reports the
+// first missing one. It opens only the first pack of each upload session. It is not a public API.
 // Error kinds: those of the store; Unavailable also if the listing lacks a pack that exists.
 func (v Volume) Locate(ctx context.Context, r *packchain.Rule) (*packchain.Survey, error) {
 	s := surveyor{volume: v, packs: NewPacks(), rule: r}
 	return &s.Survey, s.locate(ctx)
 }
 
-// Survey is like Locate, but also reads the newest packs to fill in Survey.End. It can fail with
-// Unavailable if a writer stores packs meanwhile. It is for use within this module.
+// Survey is like Locate, but also reads the newest packs to find where the backup ends
+// (Survey.End). It can fail with Unavailable if a writer stores packs meanwhile. It is not a public
+// API.
 func (v Volume) Survey(ctx context.Context, r *packchain.Rule) (*packchain.Survey, error) {
 	s := surveyor{volume: v, packs: NewPacks(), rule: r}
 	if err := s.locate(ctx); err != nil {
@@ -44,7 +45,7 @@ func (v Volume) Survey(ctx context.Context, r *packchain.Rule) (*packchain.Surve
 	return &s.Survey, s.readHighest(ctx)
 }
 
-// surveyor builds one survey.
+// surveyor finds the readable objects of a volume's backup, and collects them in a Survey.
 type surveyor struct {
 	packchain.Survey
 	volume Volume
@@ -147,8 +148,8 @@ func (s *surveyor) missingEnd(ctx context.Context) (pack.Name, error) {
 		}
 		return head, nil
 	case head == pack.Name{} && len(s.Log) == 0 && s.Runs > 0:
-		// No last pack is on record. But the newest log pack is never compacted, so compacted runs
-		// without any log pack mean that one is missing.
+		// The cluster does not know the last pack. But compaction always leaves the newest uploaded pack
+		// alone, so if there are only compacted packs, that one is missing.
 		last.Number++
 		return last, nil
 	}
@@ -267,8 +268,8 @@ func (s *surveyor) readEnd(ctx context.Context) (done bool, err error) {
 	return true, nil
 }
 
-// prefetch opens the newest session's packs in parallel, back to the last pack that lists the
-// positions of all groups (see package journal). Errors are left to readEnd.
+// prefetch opens the newest upload session's packs in parallel, back to the last pack that lists
+// every group's backed-up LSN. It ignores errors, which readEnd reports when it needs the pack.
 func (s *surveyor) prefetch(ctx context.Context) {
 	const positionsEvery = 256
 	var tasks errgroup.Group

@@ -22,7 +22,7 @@ func sessionOf(n pack.Name) sessionID { return sessionID{n.Epoch, n.Writer} }
 // packs can follow a pack whose upload never finished.
 const maxPacksInFlight = 4
 
-// foundChain is the part of a listing that belongs to the history.
+// foundChain holds the listed packs that form an unbroken chain, and so belong to the backup.
 type foundChain struct {
 	log []Listed // oldest first
 	// lost is a missing or damaged pack that later packs depend on, or zero. If it is set, nothing
@@ -97,9 +97,8 @@ func (w *walker) hole(s sessionID) pack.Name {
 	return pack.Name{Epoch: s.epoch, Writer: s.writer, Number: w.first(s) + pack.Number(len(w.intact[s]))}
 }
 
-// wasStored reports whether a session's first missing pack was once stored, and so has been lost,
-// judging by the packs that follow it. Otherwise its upload had not finished when the session
-// ended.
+// wasStored reports whether the packs after a session's first missing pack prove that it was once
+// stored, and so has been lost. Otherwise its upload had not finished when the session ended.
 func (w *walker) wasStored(s sessionID) (bool, error) {
 	if len(w.beyond[s]) > maxPacksInFlight {
 		return true, nil

@@ -11,12 +11,13 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// A reset, a copy of the cluster, or a late object of a lost cluster can cut a pinned restore point
-// off from the history. The point is then found in the history as it was before (K32). A pin is
-// given as a Moment with Number, Time and, if it is known, LSN.
+// A restore point that is pinned (protected from expiry) can become unreachable from the newest
+// pack, after a full re-upload or uploads by a copy of the cluster or a lost cluster. It is then
+// found through older manifests and packs (K32). A pin is a Moment with Number, Time and, if known,
+// LSN.
 
 // Origin returns the view of restore point o of volume v, from which another volume was created. It
-// also finds a point that was cut off. Error kind: NotFound.
+// also finds a point that the newest pack no longer leads to. Error kind: NotFound.
 func (p *Packs) Origin(ctx context.Context, v Volume, o pack.Origin) (*View, error) {
 	return p.origin(ctx, v, o, 0)
 }
@@ -29,8 +30,8 @@ func (p *Packs) origin(ctx context.Context, v Volume, o pack.Origin, depth int) 
 	return h.view(h.layerOf(m.Number), m)
 }
 
-// Pinned returns a pinned restore point and a history that has it. That is an earlier history if the
-// point was cut off. It is for use within this module. Error kind: NotFound.
+// Pinned finds a pinned restore point, and returns it with a history that has it: the current one,
+// or else one built from older objects. It is not a public API. Error kind: NotFound.
 func (v Volume) Pinned(ctx context.Context, pin pack.Moment) (*History, pack.Moment, error) {
 	return NewPacks().pinned(ctx, v, pin, 0)
 }
@@ -49,8 +50,9 @@ func (p *Packs) pinned(ctx context.Context, v Volume, pin pack.Moment, depth int
 	return h, m, err
 }
 
-// CutOff looks for the pinned restore points that v's history h lacks. h may be nil. CutOff returns
-// the objects of the points that it finds, and the pins that are lost. It is for use within this module.
+// CutOff searches v's older objects for the pinned restore points that its current history h (or
+// nil) lacks. It returns the objects that those points need, and the pins not found. It is not a
+// public API.
 func (v Volume) CutOff(ctx context.Context, h *History, pins []pack.Moment) (needed map[objstore.Key]bool, lost []pack.Moment, err error) {
 	if h != nil {
 		if pins, err = h.resolveAll(pins, func(*History, pack.Moment) {}); err != nil {
@@ -73,8 +75,8 @@ func (v Volume) CutOff(ctx context.Context, h *History, pins []pack.Moment) (nee
 	return needed, lost, err
 }
 
-// resolveAll passes the pinned points that h has to found, and returns the other pins. It reads each
-// run's restore points at most once.
+// resolveAll calls found for each pinned restore point that h has, and returns the other pins. It
+// reads the restore points of each compaction's output at most once.
 func (h *History) resolveAll(pins []pack.Moment, found func(*History, pack.Moment)) (missing []pack.Moment, err error) {
 	points, scanned := map[pack.MomentNumber]pack.Moment{}, map[int]bool{-1: true}
 	for _, pin := range pins {
@@ -100,9 +102,9 @@ func (h *History) resolveAll(pins []pack.Moment, found func(*History, pack.Momen
 	return missing, nil
 }
 
-// searchEarlier is resolveAll for the histories that v had before. It tries the two newest manifests,
-// the last one of each earlier compactor, and then none. It continues each with every session that
-// may have a pin.
+// searchEarlier looks for pinned restore points in earlier states of v's backup, calls found for
+// each, and returns the pins not found. It starts from the two newest manifests, each earlier
+// compactor's last manifest, or none, and adds the packs of each session that may have a pin.
 func (p *Packs) searchEarlier(ctx context.Context, v Volume, pins []pack.Moment, depth int, found func(*History, pack.Moment)) ([]pack.Moment, error) {
 	inexact := func(pin pack.Moment) bool { return pin.Time.IsZero() } // a number alone does not identify a point
 	lost := slices.DeleteFunc(slices.Clone(pins), func(pin pack.Moment) bool { return !inexact(pin) })
@@ -135,8 +137,8 @@ func (p *Packs) searchEarlier(ctx context.Context, v Volume, pins []pack.Moment,
 	return append(lost, pins...), nil
 }
 
-// sessionsWith returns a pack of each session whose restore points span the number of a pin, newest
-// first.
+// sessionsWith returns the last pack of each upload session that may hold one of the pinned restore
+// points, judging by their numbers. The newest session comes first.
 func (p *Packs) sessionsWith(ctx context.Context, v Volume, pins []pack.Moment) (sessions []pack.Name, err error) {
 	log, err := v.List(ctx, pack.Log)
 	oldest := map[sessionID]Listed{}
@@ -150,7 +152,7 @@ func (p *Packs) sessionsWith(ctx context.Context, v Volume, pins []pack.Moment) 
 		}
 		first, err1 := p.open(ctx, v, pack.Log, start)
 		last, err2 := p.open(ctx, v, pack.Log, newest)
-		// If either cannot be read, the search tries the session, and reports any failure of the store.
+		// Include a session whose packs cannot be opened. The caller reports any store failure.
 		if err1 != nil || err2 != nil || slices.ContainsFunc(pins, func(pin pack.Moment) bool {
 			return first.FirstMoment() <= pin.Number && slices.ContainsFunc(last.Moments, func(m pack.Moment) bool { return pin.Number <= m.Number })
 		}) {
@@ -160,8 +162,8 @@ func (p *Packs) sessionsWith(ctx context.Context, v Volume, pins []pack.Moment) 
 	return sessions, err
 }
 
-// without returns v without its newest manifests, and with a log that ends with the session of last.
-// A copy of a cluster can write packs with the same epoch, so those are hidden too.
+// without returns v as it was earlier: its listings hide the given manifests and the packs after
+// last's session. They also hide packs of that epoch from another writer, such as a cluster's copy.
 func (v Volume) without(manifests []Listed, last pack.Name) Volume {
 	root := pack.Root(v.Cluster, v.ID)
 	logs, after := root+string(pack.Log)+"/", map[string]objstore.Key{}
@@ -175,7 +177,7 @@ func (v Volume) without(manifests []Listed, last pack.Name) Volume {
 	return v
 }
 
-// skipping is a store whose listings of some directories begin after a key.
+// skipping is a store that hides, in some directories, all keys up to a given one from listings.
 type skipping struct {
 	objstore.Store
 	after map[string]objstore.Key

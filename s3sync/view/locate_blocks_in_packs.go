@@ -10,7 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Index locates a view's data of one group, so that any part of it can be read.
+// Index maps one group's blocks, as of a restore point, to the packs that hold them.
 type Index struct {
 	group     block.PGIndex
 	decryptor *decryptor
@@ -27,7 +27,7 @@ type piece struct {
 
 func (p *piece) end() block.Index { return p.first + block.Index(p.want.Count) }
 
-// Index reads the tables of a group. Error kinds: those of Group.
+// Index builds the block index of group g from the packs' tables. Error kinds: those of Group.
 func (v *View) Index(g block.PGIndex) (*Index, error) {
 	x := &Index{group: g, decryptor: &v.decryptor}
 	err := v.find(g, (*file).tableForClient, func(t *table, wants []pack.Want) {
@@ -111,7 +111,7 @@ func (x *Index) chunks(first block.Index, n block.Count) []chunkRead {
 	return reads
 }
 
-// decode copies the blocks of a chunk read into to, which begins with block first.
+// decode decompresses and decrypts a stored chunk into the buffer to, which starts at block first.
 func (x *Index) decode(c *chunkRead, stored []byte, first block.Index, to []byte) error {
 	t := c.table
 	return t.pack.Decode(t.Table, c.Span, stored, func(w pack.Want, data []byte) error {

@@ -22,7 +22,7 @@ type End struct {
 	Positions []pack.Position // by group
 	Whole     time.Time       // time of the last restore point that can be read
 	Lost      bool            // later restore points were lost
-	// Stored is the last uncompacted pack, or zero.
+	// Stored is the newest pack that has not been compacted, or zero if there is none.
 	Stored pack.Name
 	// Cut is set if a run (the output of one compaction) is lost. Nothing newer can be read until a
 	// new manifest omits that run.
@@ -30,8 +30,8 @@ type End struct {
 }
 
 // FindEnd returns the end of a volume's history. It reads packs from the newest backwards until it
-// has each group's last backed-up LSN. If a pack is lost, it returns no positions, and a restore
-// point number above all that were ever used.
+// has each group's last backed-up LSN. If a pack is lost, it returns no LSNs, and a restore point
+// number above all that were ever used, so that none is reused.
 func FindEnd(ctx context.Context, v Volume) (End, error) {
 	s, err := v.Survey(ctx, &packchain.Rule{})
 	if err != nil {

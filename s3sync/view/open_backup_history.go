@@ -55,7 +55,7 @@ type file struct {
 	pack.File
 	history *History
 	folder  pack.Folder
-	// full is set if the pack was opened with its restore points.
+	// full is set if opening the pack also loads its list of restore points.
 	full bool
 }
 
@@ -136,7 +136,8 @@ func (h *History) originView(o pack.Origin) (*View, error) {
 	return h.packs.origin(h.ctx, Volume{Store: v.Store, Cluster: o.Cluster, ID: o.Volume, Keys: v.Keys}, o, h.depth+1)
 }
 
-// openLayers summarizes each layer, and cuts the history off before the first unreadable one.
+// openLayers reads a summary of each layer (a log pack, or one compaction's output). It truncates
+// the history before the first unreadable layer.
 func (h *History) openLayers() error {
 	var tasks errgroup.Group
 	tasks.SetLimit(maxRequests)
@@ -222,8 +223,8 @@ func (h *History) Lost() Fault { return h.lost }
 // nothing may be deleted on the basis of it (K40).
 func (h *History) Fallback() Fault { return h.fallback }
 
-// LostAfter reports whether the writes between restore point m and the time at were lost, although
-// the history continues after them.
+// LostAfter reports whether the backup has lost restore points between point m and the time at,
+// although it has later ones.
 func (h *History) LostAfter(m pack.Moment, at time.Time) bool {
 	return h.manifest != nil && slices.ContainsFunc(h.manifest.Lost, func(from time.Time) bool {
 		return !m.Time.After(from) && at.After(from)

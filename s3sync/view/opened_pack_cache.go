@@ -65,8 +65,8 @@ func memoFor[K comparable, T any](mu *sync.Mutex, all map[K]*memo[T], key K) *me
 // NewPacks returns an empty cache, with its own budget for bulk reads.
 func NewPacks() *Packs { return newPacks(pack.NewReader()) }
 
-// NewPacksIn returns an empty cache whose histories read data in a given scope. It is for use within
-// this module.
+// NewPacksIn is like NewPacks, but its bulk reads count against scope's shared budget. It is not a
+// public API.
 func NewPacksIn(scope *packread.Scope) *Packs {
 	p := NewPacks()
 	p.scope = scope

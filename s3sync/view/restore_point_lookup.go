@@ -10,9 +10,9 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Lookups consult each layer's summary first, so that they read the restore points of as few
-// compacted runs as possible. Besides the errors that each lookup documents, it can return the
-// store's errors and Corrupt.
+// A history consists of layers: log packs and the outputs of compactions. Lookups consult each
+// layer's summary first, so that they read as few lists of restore points as possible. Besides the
+// errors that each lookup documents, it can return the store's errors and Corrupt.
 
 // ErrNone is the cause of a failed lookup in a history without a complete restore point.
 var ErrNone = errors.New("the volume has no complete restore point yet")
@@ -148,9 +148,9 @@ func (h *History) Matching(t time.Time) ([]pack.Moment, error) {
 	return x.found, x.err
 }
 
-// startsLowest reports whether a summary proves that no restore point was taken more than
-// smallestStep before the layer's first point. The summary has only the first point's stored time,
-// which is an upper bound on its clock reading (K5).
+// startsLowest reports whether summary p rules out that the clock was set back to more than
+// smallestStep before the first restore point in p. For that point, p has only the stored time,
+// which is an upper bound on the actual clock reading (K5).
 func startsLowest(p *pack.Points) bool {
 	return min(p.FirstTime.Sub(p.MinTime), p.MaxTime.Sub(p.MinTime)) <= smallestStep
 }
@@ -165,15 +165,15 @@ type matcher struct {
 
 	previous pack.Moment
 	unread   *layer // if set, previous stands for this layer's last point, not read yet
-	// next is the clock reading of the point that followed the last match. It is zero as long as
-	// previous was taken at or before t.
+	// next is the clock reading of the restore point that followed the last match. It is zero while
+	// the last point seen (previous) was taken at or before t, the time being looked up.
 	next time.Time
-	// storedBefore is set if previous has a stored time at or before t.
+	// storedBefore is set if the last point seen is stored with a time at or before t.
 	storedBefore bool
 }
 
-// storedTimesCross reports whether a layer has the first point that is stored with a time after t,
-// and that point has a predecessor.
+// storedTimesCross reports whether the restore points' stored times step from at or before x.t to
+// after it, either within the points that p summarizes or just before the first of them.
 func (x *matcher) storedTimesCross(p *pack.Points) bool {
 	return p.LastTime.After(x.t) && (x.storedBefore || !p.FirstTime.After(x.t))
 }
@@ -190,9 +190,9 @@ func (x *matcher) visit(m pack.Moment) {
 	x.previous, x.unread, x.storedBefore = m, nil, !m.Time.After(x.t)
 }
 
-// later handles a restore point that was taken after t. The first such point makes its predecessor
-// a match. So does a point whose reading is well before x.next: the clock was then set back,
-// possibly to before t, while the predecessor was current.
+// later handles a restore point taken after x.t, the time being looked up. The previous point is a
+// match if this is the first point after x.t. It is also one if this point's reading is well before
+// x.next, because the clock was then set back, possibly to before x.t.
 func (x *matcher) later(taken time.Time) {
 	if x.next.IsZero() || x.stepsBack(taken) {
 		x.takePrevious()
@@ -253,8 +253,8 @@ func (h *History) Numbered(n pack.MomentNumber) (found pack.Moment, err error) {
 	return found, err
 }
 
-// Resolve returns the restore point that a reference names. Its stored time and LSN must equal at and
-// lsn, unless these are zero (K32). Error kind: NotFound.
+// Resolve returns restore point n. Numbers can be reused, so it also checks that the point's stored
+// time equals at and its LSN equals lsn, unless these are zero (K32). Error kind: NotFound.
 func (h *History) Resolve(n pack.MomentNumber, at time.Time, lsn block.LSN) (pack.Moment, error) {
 	m, err := h.Numbered(n)
 	if err != nil {

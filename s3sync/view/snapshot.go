@@ -26,7 +26,7 @@ type Named struct {
 	Time   time.Time         `json:"time"`
 }
 
-// setTries is how many times SetName finds a different object under its key before it gives up.
+// setTries limits SetName's attempts to replace a different object stored under the same key.
 const setTries = 5
 
 // maxSnapshotSize bounds the size of a snapshot object.
@@ -150,8 +150,8 @@ func (v Volume) sourceKey(id string) objstore.Key {
 	return objstore.Key(pack.Root(v.Cluster, v.ID) + "source/" + id)
 }
 
-// SetSource records the volume that this one was created from. The record is permanent, whereas
-// restore points name their origin only while they need it.
+// SetSource records in the store that v was created from the volume of. The record is permanent,
+// whereas v's restore points refer to their source only while they need its data.
 func (v Volume) SetSource(ctx context.Context, of Volume) error {
 	return objstore.Ensure(ctx, v.Store, v.sourceKey(of.ID.String()), []byte(of.Cluster.String()+"\n"))
 }

@@ -98,7 +98,8 @@ func (h *History) Verify(ctx context.Context, read func(block.ByteCount), found 
 	return tasks.Wait()
 }
 
-// each visits the packs that Verify reads, each with the first layer of the history that needs it.
+// each visits the packs of h and of the volumes that it was made from. needed is h's first layer to
+// use f.
 func (h *History) each(parents []parent, visit func(f *file, needed *layer)) {
 	for _, l := range h.layers {
 		for _, f := range l.files {

@@ -146,7 +146,7 @@ type Gap struct {
 	Err   error
 }
 
-// objectError is the cause of a Gap. It says which object is at fault, so that a reader can report it (K38).
+// objectError says which object made blocks unreadable, so that a reader can report it (K38).
 type objectError struct {
 	error
 	key   objstore.Key
@@ -195,7 +195,7 @@ func (v *View) Bytes() (block.ByteCount, error) {
 // groupConcurrency is the number of groups whose tables Bytes reads in parallel.
 const groupConcurrency = 4
 
-// tableReader reads the table of a part.
+// tableReader reads the table that locates one group's blocks in a pack.
 type tableReader func(f *file, p *pack.Pack, part *pack.Part) (*pack.Table, error)
 
 // find passes to visit, pack by pack, the blocks of a group that belong to the view.
@@ -257,7 +257,7 @@ type table struct {
 	file *file
 }
 
-// first returns the first block of w.
+// first returns the index, within the group, of the first block that w selects.
 func (t *table) first(w pack.Want) block.Index { return t.Runs[w.Run].Block + block.Index(w.Skip) }
 
 // table returns nil if the pack has nothing of the group.
@@ -294,8 +294,8 @@ func (f *file) tableInBulk(p *pack.Pack, part *pack.Part) (*pack.Table, error) {
 	return f.object().Table(f.history.ctx, p, part)
 }
 
-// newest returns the data blocks of t that are current at the restore point and that no newer pack
-// has supplied. It marks them, and the zeroed blocks, as known.
+// newest returns the data blocks in table t that are current at v's restore point, skipping those
+// set in known, which a newer pack has supplied. It adds them, and t's zeroed blocks, to known.
 func (v *View) newest(t *pack.Table, known *bitmap) (wants []pack.Want) {
 	runs := make([]int, 0, len(t.Runs)) // up to the restore point, newest first
 	for i := range t.Runs {

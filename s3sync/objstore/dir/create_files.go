@@ -159,7 +159,7 @@ func (s *Store) mkdir(path string) error {
 	return nil
 }
 
-// resync repeats the syncs that failed when path or a directory above it was created.
+// resync retries any directory fsync that failed when path or one of its parents was created.
 func (s *Store) resync(path string) error {
 	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
 		if failed, ok := s.unsynced.Load(path); ok {

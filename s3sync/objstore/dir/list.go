@@ -58,7 +58,8 @@ func (s *Store) ListDirs(ctx context.Context, prefix string) (dirs []string, err
 	return dirs, nil
 }
 
-// mounted runs a listing, and fails if the store was unmounted before or after it (K25).
+// mounted calls list, and fails if the store's file system is unmounted before or after the call.
+// An empty mount point must not be mistaken for an empty store (K25).
 func (s *Store) mounted(prefix string, list func() error) error {
 	if err := s.checkPresent(topDir(objstore.Key(prefix))); err != nil {
 		return err
@@ -155,7 +156,7 @@ func (s *Store) readDir(dir, prefix string) ([]string, error) {
 		}
 		if mode&fs.ModeSymlink != 0 {
 			if mode, err = linkedType(path, e.Name()); err != nil {
-				// It may be an object or a directory. The listing that reaches it reports the error.
+				// The link's target may be a file or a directory, so list both. walk reports the error.
 				names = append(names, name, name+"/")
 				continue
 			}

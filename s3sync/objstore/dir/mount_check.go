@@ -25,8 +25,8 @@ func topDir(k objstore.Key) string {
 	return first
 }
 
-// Expect sets whether a top-level directory must exist while the store is mounted. If not, the
-// store may create it.
+// Expect records whether the top-level directory top is known to exist. If so, its absence means
+// that the store is unmounted. If not, the store may create it.
 func (s *Store) Expect(top string, there bool) {
 	if there {
 		s.seen.Store(top, true)

@@ -13,7 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
-// share limits a Spare to 1/share of its disk's free space.
+// share limits a store of type Spare to 1/share of its disk's free space.
 const share = 10
 
 // Spare is a directory store that uses at most a tenth of its disk's free space. Only this process

@@ -58,7 +58,7 @@ func redirectOf(err error) string {
 	return to.String()
 }
 
-// wrongRegion marks the codes in advice whose text depends on the response.
+// wrongRegion is a placeholder in the advice table, for errors whose advice names the region.
 const wrongRegion = "the bucket is in another region"
 
 // advice explains the errors that only the operator can fix.

@@ -90,7 +90,6 @@ func (l *limiter) enqueue(k objstore.Key, size block.ByteCount) (*slot, *queue) 
 	return s, q
 }
 
-// outcome is how a PUT ended.
 type outcome int
 
 const (

@@ -131,7 +131,7 @@ func pageEnd(in *s3.ListObjectsV2Input, page *s3.ListObjectsV2Output) (end strin
 	return end
 }
 
-// stat looks an object up by listing. Unlike a bare 404, a listing can only come from the store.
+// stat looks an object up by listing its key, because a 404 reply could come from a proxy.
 func (s *Store) stat(ctx context.Context, k objstore.Key) (size block.ByteCount, exists bool, err error) {
 	found, _, err := s.ListUpTo(ctx, string(k), "", 1)
 	if err != nil || len(found) == 0 || found[0].Key != k {
