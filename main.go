@@ -13,9 +13,9 @@ import (
 // version may be set at build time.
 var version string
 
-// slack is the timer slack of each daemon. It bounds how late the Go runtime's monitor thread may
-// wake, which reassigns the processors of threads that are blocked in system calls. A gateway's
-// threads rarely block for long.
+// slack is the kernel timer slack for each daemon's command. It bounds how late Go's sysmon thread
+// may wake to hand a blocked system call's processor to another thread. The threads of a gateway
+// ("nbd") rarely block for long.
 var slack = map[string]time.Duration{
 	"dev": time.Millisecond, "nbd": time.Millisecond, "metadata": time.Millisecond, "segment": 5 * time.Millisecond,
 }

@@ -20,8 +20,8 @@ const (
 // frameReader decodes the frames (batch headers) of one log file.
 type frameReader struct {
 	file *logFile
-	// reader is the file's cached descriptor, or one that bypasses the page cache. Through the
-	// cache, the kernel reads ahead up to 8 MiB each time, including what is skipped here.
+	// reader is the log file, opened with or without the page cache. With the cache, the kernel reads
+	// ahead up to 8 MiB each time, even the payload that frameReader skips.
 	reader vfs.File
 	size   format.PageNo // no frame extends beyond this page
 	buf    *slab.Buffer

@@ -8,8 +8,8 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// batch holds the records that are written and flushed together. It is reused for every batch, and
-// belongs to the leader, the goroutine that is writing the batch.
+// batch holds the records of one group commit, which are written and flushed together. The value is
+// reused, and only the goroutine that is writing the batch may touch it.
 type batch struct {
 	items       []item
 	used        int           // bytes of the header
@@ -18,7 +18,7 @@ type batch struct {
 	encrypted   bool          // it has encrypted blocks
 	plain       bool          // its file cannot hold encrypted blocks
 	tickets     []*Ticket
-	// skipPayloads is set to leave out tickets with payload, because there is no space for them.
+	// skipPayloads is set while the disk has no space for data, so that writes with data are left out.
 	skipPayloads bool
 
 	// Set by encode, for writeBatch.
@@ -27,7 +27,6 @@ type batch struct {
 	buffers []*slab.Buffer
 }
 
-// item is one record of a batch.
 type item struct {
 	seg        *Segment
 	d          format.Descriptor
@@ -61,8 +60,8 @@ func (b *batch) at(p format.PageNo) *format.BatchHeader {
 
 func (b *batch) pages() format.PageNo { return format.PageNo(b.headerPages()) + b.payload }
 
-// add adds a record if the batch stays within room pages and its other limits. It reports whether
-// it did.
+// add adds a record, and reports whether it fit. room limits the pages of the whole batch, and
+// limit the bytes of its payload.
 func (b *batch) add(it item, room format.PageNo, limit block.ByteCount) bool {
 	used, payload := b.used+it.d.Size(), b.payload+format.PageNo(it.d.Payload())
 	header := (used + format.PageSize - 1) / format.PageSize
@@ -77,8 +76,8 @@ func (b *batch) add(it item, room format.PageNo, limit block.ByteCount) bool {
 	return true
 }
 
-// class returns whether the batch counts as client data, which may not use the disk's space
-// reserve.
+// class returns classClient if the batch has blocks written by clients or copied from peers. Such a
+// batch may not use the disk space that is reserved for cleaning.
 func (b *batch) class() writerClass {
 	if b.payload > 0 && slices.ContainsFunc(b.items, func(it item) bool { return it.d.Type == format.TypeWrite || it.d.Type == format.TypeCopy }) {
 		return classClient

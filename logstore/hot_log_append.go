@@ -12,12 +12,12 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// statusEvery is how many records a segment's oldest readable LSN may pass before its new value is
-// logged in a STATUS record, so that a replay raises it too.
+// statusEvery is how far, in records, a segment's oldest readable LSN may advance before it is
+// logged again (a STATUS record). After a restart, the replay recovers the logged value.
 const statusEvery = 512
 
-// hotLog is the log that clients, peers and the store itself write to. All of its fields belong to
-// the leader, the goroutine that has set Store.mu.leading.
+// hotLog is the log for all new records; blocks that the cleaner moves go to a second, cold log.
+// Only the goroutine that leads the group commit (has set Store.mu.leading) may use its fields.
 type hotLog struct {
 	store      *Store
 	backlog    []*Ticket // taken from the queue, not yet done
@@ -31,8 +31,8 @@ type hotLog struct {
 	freeing    []format.FileSeq  // files that still exist although their FREE is logged
 }
 
-// lead writes one batch of queued records, and completes the tickets that the batch finishes. The
-// caller must be the leader, and there is only one at a time.
+// lead performs one group commit: it writes a batch of queued records, and wakes the callers whose
+// records are now all durable. Only one goroutine at a time, the leader, may call it.
 func (w *hotLog) lead() {
 	w.store.mu.Lock()
 	w.backlog = append(w.backlog, w.store.mu.queue...)
@@ -77,7 +77,7 @@ func (w *hotLog) build() {
 	}
 }
 
-// gather adds records from the backlog until one does not fit. It reports whether all of them did.
+// gather adds queued records to the batch until one does not fit, and reports whether all fit.
 func (w *hotLog) gather(room format.PageNo) bool {
 	var held waitingSegments
 	for _, t := range w.backlog {
@@ -141,8 +141,8 @@ func (w *hotLog) addInternal(g *Segment, rec *internalRecord, room format.PageNo
 	return w.batch.add(it, room, w.store.cfg.MaxBatchBytes)
 }
 
-// relogConfig logs g's configuration again, unless this batch already has one for g. That one may
-// be newer, and a configuration must never be logged after a newer one.
+// relogConfig logs segment g's configuration again, unless the batch already has one for g. That
+// one may be newer, and a replay keeps whichever configuration was logged last.
 func (w *hotLog) relogConfig(g *Segment, rec *internalRecord, room format.PageNo) bool {
 	if slices.ContainsFunc(w.batch.items, func(it item) bool { return it.seg == g && it.d.Type == format.TypeConfig }) {
 		return true
@@ -154,7 +154,8 @@ func (w *hotLog) relogConfig(g *Segment, rec *internalRecord, room format.PageNo
 	return w.batch.add(item{seg: g, d: now.d, sums: now.sums, payload: now.payload, internal: now}, room, w.store.cfg.MaxBatchBytes)
 }
 
-// addStatuses logs the LSNs and epoch of each changed segment, leaving room for one more record.
+// addStatuses adds a STATUS record (LSNs and epoch) for each changed segment. It leaves room for
+// the record that ends the batch.
 func (w *hotLog) addStatuses(room format.PageNo) {
 	w.needStatus = slices.DeleteFunc(w.needStatus, func(g *Segment) bool { return g.dropped.Load() })
 	for _, g := range w.needStatus {
@@ -164,8 +165,8 @@ func (w *hotLog) addStatuses(room format.PageNo) {
 	}
 }
 
-// addStatus adds a STATUS record with g's state as of the last batch. A STATUS, even one that
-// declares the segment undamaged, describes only the log before its own batch.
+// addStatus adds a STATUS record: segment g's LSNs, epoch and damage flag. It describes only
+// earlier batches, not the records in its own batch, even if it declares the segment undamaged.
 func (w *hotLog) addStatus(g *Segment, room format.PageNo) bool {
 	g.settled.Store(0)
 	return w.batch.add(item{seg: g, d: g.status()}, room, w.store.cfg.MaxBatchBytes)
@@ -230,7 +231,6 @@ func (w *hotLog) flushesLater() bool {
 	return mutant.On(mutant.OverlappingBatches) && len(w.batch.items)%2 == 1
 }
 
-// flushed updates the statistics for a durable batch.
 func (w *hotLog) flushed(d time.Duration) {
 	w.store.flushTimes.end(w.store.cfg.Clock.Now(), d)
 	if d >= StallAfter {
@@ -298,8 +298,9 @@ func (w *hotLog) apply() {
 	}
 }
 
-// settleStatuses notes which segments had their state logged by this batch, if it ended with a
-// SYNCMARK (the record written when the log goes idle), and schedules another SYNCMARK if needed.
+// settleStatuses tracks, after each batch, which segments have LSNs or an epoch that are not logged
+// yet. Those are logged when the log goes idle, in a batch that ends with a SYNCMARK record. It
+// schedules another such batch if needed.
 func (w *hotLog) settleStatuses() {
 	if !w.batch.hasSyncMark {
 		w.store.syncMarker.noteBatch()
@@ -314,9 +315,9 @@ func (w *hotLog) settleStatuses() {
 	w.store.syncMarker.noteSyncMark(len(w.needStatus) > 0)
 }
 
-// completeTickets completes the tickets that this batch has finished or failed, and returns their
-// waiters' channels. The caller wakes the waiters after Store.mu has been released, because each
-// waiter needs that lock for its next write.
+// completeTickets completes the append requests (tickets) that this batch has finished or failed,
+// and returns their waiters' channels. The caller wakes the waiters after Store.mu has been
+// released, because each waiter needs that lock for its next write.
 func (w *hotLog) completeTickets(err error) []chan wakeReason {
 	w.store.mu.Lock()
 	defer w.store.mu.Unlock()
@@ -411,9 +412,9 @@ func (s *Store) removeFile(f *logFile) {
 // like any later batch, proves that the batch before it was durable (trap T14).
 const syncMarkIdle = 50 * time.Millisecond
 
-// syncMarker is the goroutine that writes a SYNCMARK when the log goes idle. It runs from Open to
-// Close, and costs one atomic load on the data path. It is woken once when the log becomes busy,
-// and then checks every syncMarkIdle whether the log is idle again.
+// syncMarker is the goroutine that appends an empty record (SYNCMARK) when the log goes idle, to
+// prove to recovery that the last batch was durable. It runs from Open to Close, and costs a write
+// one atomic load: it is woken once when the log becomes busy, and then polls every syncMarkIdle.
 type syncMarker struct {
 	store  *Store
 	needed atomic.Bool // batches were written since the last SYNCMARK
@@ -455,7 +456,7 @@ func (m *syncMarker) run(stop <-chan struct{}) {
 	})
 }
 
-// write writes a SYNCMARK, along with a STATUS for each segment whose state has changed.
+// write logs an empty record that proves earlier batches durable, and each changed segment's LSNs.
 func (m *syncMarker) write() error {
 	return m.store.logInternal(nil, &internalRecord{d: format.Descriptor{Type: format.TypeSyncMark}})
 }

@@ -31,8 +31,8 @@ type CopyRun struct {
 	Kind   format.RunKind
 	Cut    block.LSN // the peer's floor when it read the blocks
 	MaxLSN block.LSN // the leaf's last change as of Cut; at most Cut
-	// Sums, Seals and Payload are as in a WRITE, and are set only for RunData. Encrypted and
-	// unencrypted blocks must be in separate runs.
+	// Sums, Seals and Payload are the blocks' checksums, cipher metadata and data. Only RunData has
+	// them. Encrypted and unencrypted blocks must be in separate runs.
 	Sums    []block.Sum
 	Seals   []block.CipherMeta
 	Payload []byte
@@ -135,11 +135,11 @@ func (r *CopyRun) check() error {
 	return nil
 }
 
-// Hydrate finishes copying from peers. All index leaves that changed after Hydration().After must
-// have been copied as of the LSN cut or later. When Hydrate returns, the SCL is at least cut. The
-// segment can be read once the SCL has reached the highest LSN as of which any leaf was copied.
-// Error kinds: Invalid, Unavailable (some leaves are only partly copied; what arrived is not used,
-// and the caller must begin again), and those of Wait.
+// Hydrate finishes copying blocks from peers; the segment continues with log records after the LSN
+// cut. Every index leaf (2 MiB range) that changed after Hydration().After must have been copied as
+// of cut or later. On return the SCL is at least cut, but reads must wait until it reaches the
+// highest LSN as of which any leaf was copied. Error kinds: Invalid, Unavailable (some leaves are
+// only partly copied and are not used; the caller must begin again), and those of Wait.
 func (g *Segment) Hydrate(cut block.LSN) error {
 	g.mu.RLock()
 	x := &g.mu.index
@@ -170,10 +170,10 @@ type LeafMark struct {
 	MaxLSN block.LSN
 }
 
-// Leaves lists up to limit index leaves, starting at block first, that changed after the LSN after.
-// It serves a peer that lacks records that the log no longer has (rule R21). The result is as of
-// cut, the current floor (oldest readable LSN). Error kinds: Unavailable (this segment is itself
-// hydrating), NotFound (dropped).
+// Leaves tells a lagging peer what to copy when this log no longer has the records that it lacks
+// (rule R21). It lists up to limit index leaves (2 MiB ranges), from block first on, that changed
+// since the LSN in after. The list is as of cut, this segment's oldest readable LSN. Error kinds:
+// Unavailable (this segment is itself copying from peers), NotFound (it was dropped).
 func (g *Segment) Leaves(after block.LSN, first block.Index, limit int) (cut block.LSN, marks []LeafMark, err error) {
 	g.settleCopied()
 	g.mu.RLock()
@@ -195,7 +195,7 @@ func (g *Segment) Leaves(after block.LSN, first block.Index, limit int) (cut blo
 }
 
 // settleCopied raises the oldest readable LSN to that of the newest blocks copied from peers, once
-// the segment has all records up to there. It must not wait for a gateway to do so (R21).
+// the log reaches it. Peers can then copy from this segment without waiting for a gateway (R21).
 func (g *Segment) settleCopied() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -233,9 +233,10 @@ func (g *Segment) canServeLeavesLocked() error {
 	return nil
 }
 
-// ReadSettled reads n blocks starting at first, as of the floor (the oldest readable LSN), and
-// verifies their checksums. The blocks must be in one index leaf. It returns that floor as cut, and
-// the LSN of the leaf's last change up to cut as maxLSN. Error kinds: those of ReadAt and Leaves.
+// ReadSettled reads n blocks starting at first, for a peer that is copying this segment, and
+// verifies their checksums. The blocks must be in one index leaf (an aligned 2 MiB range). It reads
+// as of the oldest readable LSN, which it returns as cut. maxLSN is the LSN of the leaf's last
+// change up to cut. Error kinds: those of ReadAt and Leaves.
 func (g *Segment) ReadSettled(first block.Index, n block.Count, dst *ReadResult) (cut, maxLSN block.LSN, err error) {
 	dst.reset(g, first)
 	if len(dst.Buf) < int(n)*block.Size || n == 0 || first%leafBlocks+block.Index(n) > leafBlocks {

@@ -16,8 +16,8 @@ import (
 	"github.com/sextantdisk/sextant/logstore/index"
 )
 
-// rebuild reconstructs the indexes from the logs alone, when files have been cleaned and no
-// checkpoint describes what they held. Cleaning has reordered the records, so they are combined by
+// rebuild reconstructs the indexes from the logs alone, when the cleaner has freed files and there
+// is no usable checkpoint. The cleaner has moved blocks out of log order, so rebuild orders them by
 // LSN, in two passes. Damage aborts it (docs/internals/log-store.md, "Rebuilding the index").
 type rebuild struct {
 	store     *Store
@@ -41,13 +41,13 @@ type rebuiltSegment struct {
 	opens       []index.Opening // ascending; after the first pass, only the valid ones up to the floor
 	settled     index.Drafts
 	above       map[block.LSN]*partialRecord
-	// hydrated is set if the segment ever copied index leaves from peers; see reset.
+	// hydrated is set if the segment ever copied blocks from peers, so its log cannot rebuild it.
 	hydrated bool
 }
 
-// tryRebuild rebuilds the indexes from the logs, without a checkpoint. done is false if a plain
-// replay is enough, or if parts of the logs are missing, which holes reports. Error kind:
-// Unavailable.
+// tryRebuild rebuilds the indexes from the logs, without a checkpoint. done is false if the caller
+// must replay the log in order instead: either the cleaner has freed no file, or the log is
+// damaged. holes reports that parts of the log are missing. Error kind: Unavailable.
 func (o opener) tryRebuild(hot, cold []foundFile, r *replay) (done, holes bool, err error) {
 	if len(cold) == 0 && chained(hot, 0) {
 		return false, false, nil // no file is missing
@@ -83,9 +83,10 @@ func (o opener) tryRebuild(hot, cold []foundFile, r *replay) (done, holes bool, 
 	return true, false, nil
 }
 
-// firstPass runs the first pass. A file may have a torn batch after its end, which an earlier
-// recovery rejected but did not erase. If the next file has been freed, only a later SEAL record
-// gives that end. The pass has accepted the torn batch's records by then, so it starts over.
+// firstPass reads the logs once, to find each segment's configuration and the freed files. A file
+// may end with a torn batch that an earlier recovery rejected but did not erase. If the next file
+// was freed, only a later SEAL record gives the true end. The pass has accepted the torn batch by
+// the time it sees that record, so it starts over.
 func (o opener) firstPass(hot, cold []foundFile) (*rebuild, error) {
 	ends := map[format.FileSeq]format.PageNo{}
 	for {
@@ -105,7 +106,7 @@ func (o opener) firstPass(hot, cold []foundFile) (*rebuild, error) {
 
 func (b *rebuild) parts() []foundFile { return slices.Concat(b.hot, b.cold) }
 
-// overran reports whether the pass has read past the end of a file.
+// overran reports whether the rebuild accepted batches beyond the logged end of some file.
 func (b *rebuild) overran() bool {
 	return slices.ContainsFunc(b.parts(), func(p foundFile) bool {
 		end, ok := b.freed.ends[p.seq]
@@ -133,8 +134,8 @@ func (b *rebuild) noteDamage(d Damage) {
 	}
 }
 
-// evaluate checks the results of the first pass for missing files, discards dropped segments, and
-// prepares the others for the second pass.
+// evaluate runs between the rebuild's two passes over the log. It checks for missing files,
+// discards deleted segments, and prepares the other segments for the second pass.
 func (b *rebuild) evaluate() {
 	if b.coldEnd.batch < b.freed.cold {
 		b.noteDamage(coldLost(b.coldEnd.seq))
@@ -186,7 +187,7 @@ func (m *rebuiltSegment) settleOpens() {
 	m.opens = kept
 }
 
-// abandon gives up in favor of the plain replay r, which learns only where each file ended.
+// abandon undoes the rebuild, so that r can replay the log in order. r keeps the files' ends.
 func (b *rebuild) abandon(r *replay) {
 	for _, p := range b.parts() {
 		if p.file != nil {
@@ -210,10 +211,10 @@ func (b *rebuild) handOver(r *replay) {
 // freedFiles collects what the log says about the files that the cleaner has freed.
 type freedFiles struct {
 	files map[format.FileSeq]bool
-	// ends maps a file whose successor was freed to the page at which the file ended.
+	// ends says where a file ended, if the next file, whose header recorded that, was freed.
 	ends map[format.FileSeq]format.PageNo
 	cold format.BatchSeq // the batch that the cold log must reach
-	// remain is the number of files up to top that must exist, according to the last FREE.
+	// When the cleaner last freed a file, remain log files numbered up to top were left.
 	top    format.FileSeq
 	remain int
 }
@@ -336,8 +337,8 @@ func (o firstPassVisitor) file(f *logFile, _ int) error {
 	return nil
 }
 
-// damage only notes that parts of the log are missing. The second pass reports them, because only
-// then is it known which files were freed on purpose.
+// damage only notes that parts of the log are missing. The rebuild's second pass reports them, once
+// it is known which files the cleaner freed on purpose.
 func (o firstPassVisitor) damage(Damage) error {
 	o.holes = true
 	return nil
@@ -519,7 +520,7 @@ func (f *partialRecord) relocate(d *format.Descriptor, sums []block.Sum, to form
 	}
 }
 
-// version returns the assembled record, or false if part of it is missing.
+// version assembles a log record from the blocks found of it. It fails if some are missing.
 func (f *partialRecord) version() (v index.Version, ok bool) {
 	if f.whole {
 		return f.v, true

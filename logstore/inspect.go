@@ -52,9 +52,9 @@ type RecordInfo struct {
 	Encrypted bool              `json:"encrypted,omitempty"`
 	Epoch     block.VolumeEpoch `json:"epoch,omitempty"` // the promised epoch, for promise, config and status
 	Source    string            `json:"source,omitempty"`
-	// File is the log file that a FREE or SEAL record is about. A FREE also has the number of
-	// remaining log files and the last batch of the cold log. A SEAL has the offset at which the
-	// file ended.
+	// File is the log file that the record declares emptied (FREE) or ended (SEAL). A FREE record also
+	// has the number of remaining log files, and the last batch of the cleaner's output log. A SEAL
+	// record has the offset at which the file ended.
 	File      string          `json:"file,omitempty"`
 	Remain    int             `json:"files_remaining,omitempty"`
 	ColdBatch int             `json:"cold_batch,omitempty"`
@@ -182,7 +182,6 @@ func openForInspection(fsys vfs.FS, dir string) (parts []foundFile, err error) {
 	return parts, nil
 }
 
-// inspection is a visitor that reports to an Inspector.
 type inspection struct {
 	Inspector
 	sum   LogSummary
@@ -381,7 +380,6 @@ func InspectCheckpoints(fsys vfs.FS, dir string) ([]CheckpointInfo, error) {
 	return chooseCheckpoint(all, parts), nil
 }
 
-// slotInfo is a checkpoint that is being inspected.
 type slotInfo struct {
 	CheckpointInfo
 	manifest *ckpt.Manifest // nil if the checkpoint is absent or unreadable

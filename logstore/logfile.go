@@ -43,11 +43,11 @@ type logFile struct {
 	// onRelease is nil until the file leaves the store. Dropping the last reference calls it.
 	onRelease atomic.Pointer[func()]
 
-	// The cleaner sets these two. stuck is the live count at the time when some blocks could not be
-	// moved, or -1. deadSince is when the file was first found to have no live blocks.
+	// The cleaner sets these two. stuck is how many live blocks the file had when the cleaner failed
+	// to move some, or -1. deadSince is when the file was first found to have no live blocks.
 	stuck     atomic.Int64
 	deadSince time.Time
-	// moved is how often the file's blocks have been moved, as far as is known.
+	// moved is how many times the cleaner has already moved the blocks now in this file, if known.
 	moved reclaim.Moves
 	// knownSegment caches a segment that is known to have changes in this file, or is 0.
 	knownSegment format.SegIndex
@@ -104,7 +104,6 @@ func (f *logFile) pin() bool {
 	}
 }
 
-// unpin drops a reference.
 func (f *logFile) unpin() error {
 	if f.refs.Add(-1) != 0 {
 		return nil
@@ -240,12 +239,12 @@ func readHeader(r vfs.File, name string) (h format.FileHeader, bad int, err erro
 	return h, bad, nil
 }
 
-// fileTable is the set of log files, sorted by number. It is immutable, so each change copies 16
-// bytes for each of up to ten thousand files, while Enqueue waits.
+// fileTable is the set of log files, sorted by number. It is immutable, so adding or removing a
+// file copies it: 16 bytes for each of up to ten thousand files, during which appends wait.
 type fileTable struct {
 	all  []*logFile
 	seqs []format.FileSeq // the numbers of all, to search without touching the files
-	// named lists the PrevSeq of every file's header, in ascending order.
+	// named lists, in ascending order, the files that other files' headers name as predecessor.
 	named []format.FileSeq
 }
 
@@ -286,8 +285,6 @@ func (t *fileTable) names(seq format.FileSeq) bool {
 	return ok
 }
 
-// inserted returns a copy of all with the element one inserted at index i.
 func inserted[T any](all []T, i int, one T) []T { return slices.Concat(all[:i], []T{one}, all[i:]) }
 
-// deleted returns a copy of all without the element at index i.
 func deleted[T any](all []T, i int) []T { return slices.Concat(all[:i], all[i+1:]) }

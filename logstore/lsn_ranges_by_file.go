@@ -15,14 +15,14 @@ import (
 // noSpan is the empty LSN range.
 var noSpan = ckpt.Span{Min: math.MaxUint64}
 
-// spanTable records which log files mention each segment, and the span (LSN range) of the segment's
-// changes and moves in each file. The span is noSpan if the file has only other records of the
-// segment. A DROP does not count as a mention.
+// spanTable records which log files have records of each segment, and the span (LSN range) of the
+// segment's writes and moved blocks in each file. The span is noSpan if the file has only other
+// kinds of records of the segment. The record that deletes a segment (DROP) is not counted.
 //
-// With random writes, every file mentions every segment. So the spans are stored per segment, in
-// rows of up to maxRowFiles consecutive files, and each row stores its lowest LSN. To free a file,
-// the cleaner needs a segment's oldest record in any other file, and it can find that by scanning
-// rows instead of files.
+// To free a file, the cleaner needs a segment's oldest record in any other file. With random
+// writes, every file has records of every segment, so a scan of all files would be slow. The spans
+// are therefore stored per segment, in rows of up to maxRowFiles consecutive files. Each row stores
+// its lowest LSN, and the cleaner scans rows instead of files.
 //
 // The table's lock is last in the lock order.
 type spanTable struct {
@@ -48,8 +48,8 @@ type spanRow struct {
 	min   block.LSN        // lowest LSN of the spans
 }
 
-// maxRowFiles limits the length of a row, so that scanning one row costs about as much as scanning
-// the row list of a large disk.
+// maxRowFiles limits the log files in one row of a segment's LSN ranges. A search scans the list of
+// rows and then one row, and on a large disk this value makes the two cost about the same.
 const maxRowFiles = 128
 
 // row returns the index of the row that contains file f, or would contain it.
@@ -110,7 +110,7 @@ func (r *spanRow) lowest() {
 	}
 }
 
-// remove removes file f, and merges rows that have become short. It reports whether f was present.
+// remove drops log file f's LSN range, and reports whether it was there. It merges short rows.
 func (g *segmentSpans) remove(f format.FileSeq) bool {
 	if len(g.rows) == 0 {
 		return false
@@ -213,8 +213,8 @@ func (t *spanTable) forget(f format.FileSeq) {
 	}
 }
 
-// oldestElsewhere returns the segment's lowest LSN in files other than f, and whether any of them
-// mentions the segment.
+// oldestElsewhere returns the segment's lowest LSN in log files other than f, and whether any of
+// those files has a record of the segment.
 func (t *spanTable) oldestElsewhere(f format.FileSeq, seg format.SegIndex) (oldest block.LSN, mentioned bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -51,10 +51,10 @@ func Open(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (*Store, error
 	return s, nil
 }
 
-// longestFile returns the length of the longest log file in dir, or 0 if there is none. A tiny disk
-// keeps the file size that an older build chose. With shorter files, the space reserve could not
-// hold the live data of one old file, so that file could not be cleaned. Errors are ignored here,
-// and surface later in Open.
+// longestFile returns the length of the longest log file in dir, or 0 if there is none. Open uses
+// it so that a tiny disk keeps the larger file size of an older build. With smaller files, the
+// space reserved for cleaning could not hold the live data of one old file. Errors are ignored
+// here, and surface later in Open.
 func longestFile(fsys vfs.FS, dir string) (longest block.ByteCount) {
 	names, _ := fsys.List(dir)
 	for _, name := range names {
@@ -199,7 +199,7 @@ func (o opener) walker(parts []foundFile, from ckpt.Position, v visitor, ends ma
 // that a new file is not mistaken for a lost one.
 const lostNumbers = 1024
 
-// resumeHot prepares to append to the hot log, which takes new writes. some is false if it is new.
+// resumeHot prepares the log that takes new writes for appending. some is false for an empty log.
 func (o opener) resumeHot(end logEnd, some bool) (err error) {
 	o.store.syncMarker.needed.Store(some && (!end.marked || len(o.store.hot.needStatus) > 0))
 	if end.torn && end.file != nil && mutant.On(mutant.AppendAfterTear) {
@@ -369,8 +369,8 @@ func (o opener) reopenHead(end logEnd) (head, error) {
 		footer: o.store.allocator.newFooterBuilder(end.page, end.file.header.Pages)}, nil
 }
 
-// extendToFullSize extends the head file to the length in its header, if it is shorter. An older
-// version grew files as it wrote them.
+// extendToFullSize preallocates the log file that is being appended to, up to the length in its
+// header. Older builds did not preallocate, so their files may be shorter.
 func extendToFullSize(w vfs.File, f *logFile) error {
 	size, err := w.Size()
 	if err != nil {
@@ -453,9 +453,9 @@ func (o opener) resumeCold(end logEnd) (err error) {
 	return err
 }
 
-// finishFreeing recycles the files whose FREE was logged before a crash. It keeps a file that the
-// next Open would still need, because a newer checkpoint, or the RELOC that moved one of the file's
-// blocks, has been lost.
+// finishFreeing recycles the files that the cleaner logged as free just before a crash. It keeps a
+// file that the next Open would still need, because a newer checkpoint, or the record that moved
+// one of the file's blocks, has been lost.
 func (o opener) finishFreeing(freed map[format.FileSeq]bool) error {
 	for seq := range freed {
 		o.store.hot.noteFreed(seq)

@@ -26,15 +26,15 @@ type zeroer struct {
 const (
 	// aheadPages is how far ahead of the append position the file is kept zero-filled.
 	aheadPages = format.PageNo(32 * block.MiB / format.PageSize)
-	// lowLeadPages is the lead over the append position below which zero-filling pauses less and
-	// less. Its speed thus converges on the append rate, without a burst that would delay writes.
+	// When fewer than lowLeadPages ahead of the appends are zero-filled, the filling shortens its
+	// pauses gradually. It thus matches the append rate without a burst that would delay writes.
 	lowLeadPages = format.PageNo(8 * block.MiB / format.PageSize)
-	// longFlush is the mean batch size from which zero-filling stops. The extra cost of flushing
-	// new extents is then small compared to the payload, and writing everything twice would halve
-	// the disk's throughput.
+	// longFlush is the mean batch size at which log files are no longer zero-filled in advance.
+	// Zero-filling spares each flush the cost of new extents, but large batches hardly notice that
+	// cost, and writing everything twice would halve the disk's throughput.
 	longFlush = 128 * block.KiB
-	// fillPause is the pause after each growStep pages. It limits the zeroer to 16 MiB/s, unless
-	// appends are faster.
+	// fillPause is the pause after zero-filling growStep pages of a log file. It limits the filling to
+	// 16 MiB/s, unless appends are faster.
 	fillPause = 60 * time.Millisecond
 	// fillRetry is the delay before a retry on a full disk.
 	fillRetry = time.Second
@@ -172,8 +172,8 @@ func (c *pageClaims) claim(end format.PageNo) {
 	}
 }
 
-// beginFill claims up to n pages below limit for the zeroer. It returns false if there are none, or
-// if another fill is in progress. Otherwise the caller must call endFill afterwards.
+// beginFill reserves up to n pages below limit for zero-filling. It returns false if there are
+// none, or if another fill is in progress. Otherwise the caller must call endFill afterwards.
 func (c *pageClaims) beginFill(n, limit format.PageNo) (from, to format.PageNo, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

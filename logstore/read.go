@@ -58,7 +58,7 @@ type ReadResult struct {
 	vec          [][]byte
 	spans        []vfs.Span
 	discard      []byte // scratch page for the gaps between pieces
-	// headers is the buffer for batchHeaders, and frame is the header that was decoded last.
+	// headers buffers the batch headers that hold nonces and tags. frame is the last one decoded.
 	headers *slab.Buffer
 	joined  bool // batchHeaders has one entry, which includes the blocks that follow it
 	frame   format.Frame
@@ -87,11 +87,11 @@ type State struct {
 	Hydrating bool
 	// Readable is the lowest LSN as of which the segment can be read, once the SCL has reached it.
 	Readable block.LSN
-	// Bytes is the size of the segment's data as of Floor, plus the size of every newer version.
+	// Bytes is the size of the data at the oldest readable LSN, plus that of every newer write.
 	Bytes block.ByteCount
-	// Pending and Annulled count the records above Floor that are not on the chain that ends at
-	// SCL. Pending records are waiting for a predecessor. Annulled records are on a branch that a
-	// later gateway has discarded.
+	// Pending and Annulled count the stored records above Floor that reads do not see. Pending records
+	// are waiting for an earlier record to arrive. Annulled records were never acknowledged, and a
+	// later gateway has discarded them.
 	Pending, Annulled int
 }
 
@@ -101,8 +101,8 @@ type piece struct {
 	page format.PageNo
 	n    int
 	to   int // offset in the buffer, in blocks
-	// encrypted is set if the blocks are encrypted. header is then the 1-based index of their batch
-	// header in ReadResult.batchHeaders, or 0 if it is not there.
+	// encrypted is set if the blocks are encrypted. Their nonces and tags are then in the batch header
+	// ReadResult.batchHeaders[header-1]; header is 0 if the read does not include it.
 	encrypted bool
 	header    int
 	isHeader  bool // the piece is itself such a header
@@ -198,7 +198,6 @@ func (p *piece) location(i int) format.Location {
 	return l
 }
 
-// checkRangeLocked checks that the segment exists and that the range is valid.
 func (g *Segment) checkRangeLocked(first block.Index, n block.Count) error {
 	switch {
 	case g.dropped.Load():

@@ -52,10 +52,9 @@ func (r *ReadResult) tryCache() (done bool, err error) {
 	return true, r.end(err)
 }
 
-// Prefetch asks the kernel to start reading everything that Finish will need, and does not wait for
-// it. TryReadAt starts at most the first missing piece. Reads that are finished one after another
-// can thus wait for the disk together. Prefetch does nothing for a long read, which bypasses the
-// page cache.
+// Prefetch asks the kernel to read ahead everything that Finish will need, and returns at once.
+// TryReadAt starts at most one disk read, so a caller that finishes several reads in turn uses
+// Prefetch to overlap their I/O. It does nothing for a long read, which bypasses the page cache.
 func (r *ReadResult) Prefetch() {
 	if len(r.Sums) >= directReadMin/format.PageSize {
 		return
@@ -103,8 +102,8 @@ func (r *ReadResult) end(err error) error {
 	return err
 }
 
-// fetchCached reads pieces from the page cache, up to the first that is not cached. It queues the
-// rest in r.todo, in log order, and reports whether none is left.
+// fetchCached reads the planned page ranges from the page cache, up to the first miss. It queues
+// the rest in r.todo, in log order, and reports whether nothing is left to read.
 func (r *ReadResult) fetchCached() (all bool) {
 	from, ask := 0, r.mayProbeCache()
 	for ask && !r.joined && from < len(r.plan) && r.plan[from].readCached(r) {
@@ -178,7 +177,7 @@ func (r *ReadResult) firstError() error {
 	return nil
 }
 
-// vecs returns an upper bound on the buffers that all spans need together.
+// vecs returns an upper bound on the iovecs needed for the remaining disk reads.
 func (r *ReadResult) vecs() int { return len(r.todo) * (1 + maxGap) }
 
 // mergeablePieces returns how many of the first pieces are close enough to be read in one call.
@@ -202,9 +201,9 @@ func mergeablePieces(pieces []piece) int {
 	return len(pieces)
 }
 
-// addSpan plans a single read of several pieces, which discards the pages between them. A long read
-// bypasses the page cache even for its short pieces. Issued in log order, the pieces look like a
-// sequential read to the kernel, which would read megabytes ahead for each.
+// addSpan plans one vectored read of several nearby page ranges, and discards the pages between
+// them. If the whole request is long, even its short ranges bypass the page cache: they are issued
+// in log order, so the kernel would take them for sequential and read megabytes ahead for each.
 func (r *ReadResult) addSpan(pieces []piece) {
 	first := &pieces[0]
 	from, at := len(r.vec), first.page

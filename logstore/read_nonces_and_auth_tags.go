@@ -20,8 +20,8 @@ import (
 // one. Only a read of hundreds of separately written blocks reaches the limit.
 const maxHeaderReads = 512
 
-// maxJoined is the largest number of blocks that are read together with the preceding header and
-// then copied. The copy costs less than a second call.
+// maxJoined is the most encrypted blocks that are read in one call with the batch header before
+// them, which has their nonces and tags. Copying them out costs less than a second call.
 const maxJoined = 8
 
 // planHeaders adds to the read the batch headers that hold its encrypted blocks' nonces and tags.
@@ -99,7 +99,7 @@ func (r *ReadResult) loadCipherMeta(wait bool) (done bool, err error) {
 	return true, nil
 }
 
-// blockOf returns the segment's block index for data block number at of the buffer.
+// blockOf maps the at-th block in r.Buf, which omits holes and zeroes, to its index in the segment.
 func (r *ReadResult) blockOf(at int) block.Index {
 	b := r.first
 	for _, run := range r.Runs {
@@ -114,8 +114,8 @@ func (r *ReadResult) blockOf(at int) block.Index {
 	return b + block.Index(at)
 }
 
-// readCipherMeta reads the cipher metadata of a piece whose first block is b. If the metadata is
-// lost, all blocks of the piece are recorded as damaged. Error kinds: Corrupt, Unavailable.
+// readCipherMeta reads the nonces and tags of p's blocks, the first of which is block b. If they
+// are lost, it records all those blocks as damaged. Error kinds: Corrupt, Unavailable.
 func (p *piece) readCipherMeta(g *Segment, metas []block.CipherMeta, sums []block.Sum, b block.Index) error {
 	ok, err := p.file.readCipherMeta(p.page, metas)
 	if ok || err != nil {
@@ -129,9 +129,9 @@ func (p *piece) readCipherMeta(g *Segment, metas []block.CipherMeta, sums []bloc
 	return err
 }
 
-// readCipherMeta reads the cipher metadata of consecutive blocks, starting at page. If the header
-// map does not lead to their header, it searches for it. It reports whether it found the metadata,
-// and returns only transient errors.
+// readCipherMeta reads the nonces and tags of consecutive blocks, starting at page, from their
+// batch header. If f.headerMap does not locate that header, it searches the file. It reports
+// whether it found them, and returns only transient errors.
 func (f *logFile) readCipherMeta(page format.PageNo, dst []block.CipherMeta) (ok bool, err error) {
 	f.headerMap.complete(f)
 	if from, n := f.headerMap.before(page); n > 0 {

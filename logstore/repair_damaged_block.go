@@ -45,12 +45,12 @@ func (g *Segment) BeginRepair(b block.Index) (*Repair, error) {
 // Span returns an LSN range that identifies the damaged version. A peer passes it to ReadVersion.
 func (r *Repair) Span() chain.Span { return r.span }
 
-// Finish rewrites the block. payload must be the version that Span identifies, and meta its cipher
-// metadata, or zero if the block is not encrypted. A block whose cipher metadata is lost or differs
-// is repaired too. The block is written as a RELOC that names the location of the damaged bytes,
-// and the index changes only if it still points there. Error kinds: Mismatch (payload has a
-// different checksum, or only one of payload and block is encrypted), NotFound (the block has
-// changed since BeginRepair, or is not damaged), Invalid, and those of Wait.
+// Finish rewrites the damaged block. payload must be the version that Span identifies, and meta its
+// cipher metadata, or zero if the block is not encrypted. A block whose cipher metadata is lost or
+// differs is repaired too. The repair is logged as a move from the damaged location, so it has no
+// effect if the index no longer points there. Error kinds: Mismatch (payload has a different
+// checksum, or only one of payload and block is encrypted), NotFound (the block has changed since
+// BeginRepair, or is not damaged), Invalid, and those of Wait.
 func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
 	g, b, f := r.seg, r.block, r.v.Found
 	if len(payload) != block.Size {
@@ -167,8 +167,8 @@ type VersionSpan = chain.Span
 type version struct {
 	index.Found
 	settled bool
-	// lsn is an LSN at which the version is current, at or above the LSN that wrote it. prev is the
-	// predecessor of the record at lsn, or equal to lsn if the record is unknown.
+	// lsn is the LSN that wrote this version of the block, or a later one at which it is still
+	// current. prev is the LSN of the record before lsn, or equals lsn if that is unknown.
 	lsn, prev block.LSN
 	// copied is the highest LSN as of which the segment has copied blocks from a peer.
 	copied block.LSN
@@ -214,8 +214,8 @@ func (g *Segment) readVersionLSN(v version) (version, error) {
 		case !ok || r.Desc.Seg != g.idx || r.Desc.LSN == 0:
 			return false
 		case r.Desc.Type == format.TypeReloc && r.Desc.Prev == r.Desc.LSN:
-			// The block's LSN was unknown when it was moved. Older builds logged the floor instead,
-			// but a block copied from a peer may be newer than that.
+			// The cleaner moved this block without knowing its LSN. Older builds then logged the oldest
+			// readable LSN, but a block copied from a peer may be newer than that.
 			v.lsn = max(r.Desc.LSN, v.copied)
 			v.prev = v.lsn
 		default:
@@ -226,8 +226,8 @@ func (g *Segment) readVersionLSN(v version) (version, error) {
 	return v, err
 }
 
-// confirmVersion checks by LSN that v, the version of block b found at m.At, is the one that the
-// caller asked for. Error kinds: NotFound, Unavailable.
+// confirmVersion checks that v, the local version of block b as of the LSN m.At, is the version
+// that a peer wants for a repair. It compares LSNs. Error kinds: NotFound, Unavailable.
 func (g *Segment) confirmVersion(m chain.Match, b block.Index, v version) error {
 	if !v.At.HasData() {
 		return block.Errorf(block.NotFound, "block %d of segment %v holds no data at LSN %v", b, g.id, m.At)

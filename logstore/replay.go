@@ -15,9 +15,9 @@ type replay struct {
 	store *Store
 	segs  map[format.SegIndex]*Segment
 	byID  map[block.SegmentID]*Segment
-	// dropped and orphans hold the numbers of segments that do not exist. A record for a dropped
-	// segment is merely late. An orphan has records but no creation record, which is a sign of
-	// damage.
+	// dropped and orphans hold the numbers of segments that do not exist. A record of a deleted
+	// (dropped) segment is harmless: it was merely logged after the deletion. An orphan has records
+	// but no creation record, which is a sign of damage.
 	dropped, orphans map[format.SegIndex]bool
 	// restored is the first segment number that was unassigned at the checkpoint. A lower number
 	// that is not in the checkpoint belongs to a dropped segment.
@@ -88,7 +88,7 @@ func (r *replay) file(f *logFile, bad int) error {
 	return nil
 }
 
-// damage marks all segments that exist at this point of the log as suspect.
+// damage reports a lost part of the log. Any segment that existed then may have lost records.
 func (r *replay) damage(d Damage) error {
 	r.store.reportDamage(d)
 	for _, g := range r.segs {

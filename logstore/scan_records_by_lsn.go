@@ -13,17 +13,17 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// scanCost is what each record costs in a scan's budget, in addition to its payload.
+// scanCost is the bytes that each record counts toward a scan's limit, on top of its payload.
 const scanCost = 512
 
-// Scan calls fn for the records of the complete chain in (after, upTo], in LSN order (rule R20). It
-// stops after about maxBytes of payload, but delivers at least one record if there is any. The
-// record and its payload are valid only during the call, and the checksums have been verified. If
-// fn returns an error, Scan stops and returns it.
+// Scan calls fn for the segment's records in (after, upTo], in LSN order, so that a peer can catch
+// up (rule R20). It stops after about maxBytes of payload, but delivers at least one record if
+// there is any. The record and its payload are valid only during the call, and the checksums have
+// been verified. If fn returns an error, Scan stops and returns it.
 //
-// The LSN after need not be on the chain. The first record's Prev shows whether the receiver has
-// that record's predecessor. If not, the receiver must ask again from its own floor (oldest
-// readable LSN), which is on every copy's chain. Error kinds: Behind (upTo > SCL), NotFound (some
+// The peer's LSN, after, may be one that this segment lacks. The first record's Prev shows whether
+// the peer has that record's predecessor. If not, the peer must ask again from its own oldest
+// readable LSN, which is on every copy's chain. Error kinds: Behind (upTo > SCL), NotFound (some
 // records are no longer in the log), Corrupt, Unavailable, Closed.
 func (g *Segment) Scan(after, upTo block.LSN, maxBytes block.ByteCount, fn func(Record) error) error {
 	if after >= upTo {
@@ -220,7 +220,7 @@ type scanCache struct {
 	}
 }
 
-// scannedFile holds one segment's records in one file, up to page end. It is never modified.
+// scannedFile caches one segment's records in one log file, up to page end. It is immutable.
 type scannedFile struct {
 	seg  *Segment
 	file *logFile
@@ -318,7 +318,7 @@ func trimToBudget(refs []recordRef, maxBytes block.ByteCount) (cut []recordRef, 
 	return refs, false
 }
 
-// checkLinks returns an error if a record before or between refs has been cleaned or lost.
+// checkLinks returns NotFound unless refs continue the log without a gap from the LSN in after.
 func checkLinks(id block.SegmentID, refs []recordRef, after block.LSN) error {
 	last := after
 	for i := range refs {

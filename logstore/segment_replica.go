@@ -24,7 +24,7 @@ type Segment struct {
 	floor   atomic.Uint64
 	offPath atomic.Int64 // records not on the chain: pending and annulled
 	dropped atomic.Bool
-	// settled counts the records that the oldest readable LSN has passed since it was last logged.
+	// settled is how far, in records, the oldest readable LSN has advanced since it was logged.
 	settled atomic.Int64
 	// inFlight is the lowest LSN in the batch that is being written, or noneInFlight.
 	inFlight atomic.Uint64
@@ -43,7 +43,7 @@ type Segment struct {
 		config   []byte // replaced, never modified
 		pins     pins
 		health   damageState
-		// lastWasStatus is set if the segment's last record was a STATUS.
+		// lastWasStatus is set if the segment's last record only logged its LSNs and epoch (STATUS).
 		lastWasStatus bool
 		// applied is the log position up to which records have been applied to this state.
 		applied ckpt.Place
@@ -55,30 +55,31 @@ type Segment struct {
 	}
 }
 
-// damageState tracks whether damage to the log may have affected a segment.
+// damageState tracks, during a replay, whether damage to the log may have affected a segment.
 //
-// A lost part of the log may have held records of any segment that existed at the time: a promised
-// epoch, or a record above the highest one that remains. A STATUS after the damage gives the
-// promised epoch and the head (the highest LSN received) as of its time. The segment is provably
+// A lost part of the log may have held records of any segment that existed at the time: a fencing
+// epoch, or a record above the highest one that remains. A STATUS record after the damage gives the
+// segment's epoch and head (the highest LSN received) as of its time. The segment is provably
 // unaffected if two conditions hold:
 //
-//   - Its SCL has reached that head, so no lost record can be above the SCL.
+//   - Its SCL (the LSN up to which it has every record) has reached that head, so no lost record
+//     can be above the SCL.
 //   - No record above the SCL is waiting for a predecessor at or below that head, so no lost record
 //     holds the SCL down.
 //
 // A complete later record is no proof, because a higher record may have arrived before it, out of
-// order, and been lost. Reaching the head is not enough either, because an annulled branch becomes
-// the chain again if the branch that annulled it has lost its start.
+// order, and been lost. Reaching the head is not enough either: records that a later gateway
+// discarded count again if that gateway's first record is lost.
 //
 // A STATUS that clears the damage is such a proof too, with the head that the segment had then. A
-// STATUS whose head is below an LSN earlier in the log proves nothing. It means that a batch that
-// an earlier recovery rejected was mistaken for part of the log, because the record of where its
-// file ended is lost.
+// STATUS whose head is below an LSN earlier in the log proves nothing. It means that this replay
+// has accepted a torn batch that an earlier recovery rejected, because the record of where that
+// batch's file ended is lost.
 type damageState struct {
 	// declared is set if a STATUS says that the segment was found damaged.
 	declared bool
-	// suspect is set if the log has lost a part since then. proof is set if a STATUS record
-	// followed the lost part, and proofHead is the segment's highest LSN according to that STATUS.
+	// suspect is set if a lost part of the log may have held records of the segment. proof is set if a
+	// later STATUS record logged the segment's highest LSN, which is then in proofHead.
 	suspect   bool
 	proof     bool
 	proofHead block.LSN
@@ -189,13 +190,13 @@ func (g *Segment) publishLocked() {
 const noneInFlight = math.MaxUint64
 
 // isBelowFloor reports whether a record that is about to be logged is at or below the floor (the
-// oldest readable LSN), and so either already present or annulled. Such a record must not be
-// logged. A later ZERO or TRIM of its blocks may already be gone from the log, and a rebuild
-// without a checkpoint would then bring the blocks back.
+// oldest readable LSN), and so either a duplicate or discarded by a later gateway. Such a record
+// must not be logged. A later ZERO or TRIM of its blocks may already be gone from the log, and a
+// rebuild without a checkpoint would then bring the blocks back.
 //
-// isBelowFloor marks the record as in flight before it reads the floor. The cleaner, before it
-// drops a ZERO or TRIM, reads the floor first and then what is in flight. Only the goroutine that
-// is writing the current batch calls isBelowFloor.
+// To avoid a race with the cleaner, isBelowFloor marks the record as in flight and then reads the
+// floor, while the cleaner, before it drops a ZERO or TRIM, reads the two in the opposite order.
+// Only the goroutine that is writing the current batch calls isBelowFloor.
 func (g *Segment) isBelowFloor(l block.LSN) bool {
 	g.inFlight.Store(min(g.inFlight.Load(), uint64(l)))
 	return uint64(l) <= g.floor.Load()
@@ -304,8 +305,8 @@ func (g *Segment) unpin(p *pin) {
 	}
 }
 
-// allow returns how far toward lsn the pins let the oldest readable LSN rise. path is the number of
-// records above it now.
+// allow returns how far toward lsn the oldest readable LSN may rise without passing a pinned LSN.
+// path is the number of records above it now; beyond MaxHeld, all pins are dropped.
 func (ps *pins) allow(lsn block.LSN, path int) block.LSN {
 	ps.wanted = max(ps.wanted, lsn)
 	if path > MaxHeld {

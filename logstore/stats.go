@@ -27,8 +27,8 @@ type Stats struct {
 	Size             block.ByteCount // bytes of log files and spares, at their full lengths
 	Damages          int
 	Checkpoints      int // generation of the current checkpoint, or 0
-	// Queued counts the tickets that are waiting to be written. QueuedBytes is their payload, plus
-	// the payload of the tickets being written.
+	// Queued counts the append requests that are waiting to be written. QueuedBytes is their payload,
+	// plus that of the requests being written.
 	Queued      int
 	QueuedBytes block.ByteCount
 	// ClientBytes is the payload of the appended changes. The write amplification is the sum of

@@ -33,7 +33,7 @@ type Store struct {
 	liveCounts liveCounts
 	spans      spanTable
 	level      atomic.Uint32 // the SpaceLevel that was last computed
-	// placeUpTo is the value passed to PlaceUpTo, or 0.
+	// placeUpTo is how full the store may be, in percent, and still take new segments; 0 if unset.
 	placeUpTo    atomic.Uint32
 	throttle     writeThrottle
 	scans        scanCache
@@ -254,8 +254,8 @@ func (s *Store) shutdown() error {
 	return s.release()
 }
 
-// quiesce stops accepting tickets, and waits until no goroutine is writing a batch. It fails the
-// tickets that no goroutine was waiting for.
+// quiesce refuses new appends, and waits until no goroutine is writing a batch. Appends that are
+// still queued then, because no caller was waiting for them, fail with kind Closed.
 func (s *Store) quiesce() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -274,7 +274,6 @@ func (s *Store) quiesce() {
 	}
 }
 
-// release closes the files and releases the directory lock.
 func (s *Store) release() error {
 	var first error
 	keep := func(err error) {
@@ -294,8 +293,8 @@ func (s *Store) release() error {
 	return first
 }
 
-// Length returns the number of the hot log's next batch. All earlier batches are durable, so the
-// length never decreases, even after a power failure.
+// Length returns the length of the log, as the number of the next batch of new writes. All earlier
+// batches are durable, so the length never decreases, even after a power failure.
 func (s *Store) Length() block.LogLength {
 	s.mu.Lock()
 	defer s.mu.Unlock()

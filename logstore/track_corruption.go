@@ -103,8 +103,8 @@ const maxBad = 1024
 type BadBlock struct {
 	Block block.Index
 	Sum   block.Sum // the expected checksum
-	// At is an LSN as of which a read returns the damaged version. It is at or above the LSN that
-	// wrote that version.
+	// At is an LSN at which a read returns the block's damaged version. It is the LSN that wrote that
+	// version, or a later one.
 	At block.LSN
 }
 
@@ -220,9 +220,9 @@ func (g *Segment) noteLostLocked() {
 	}
 }
 
-// removeLost removes the log files that the checkpoint covers and that have no readable header and
-// no live blocks, since nothing can be recovered from them. A rebuild without a checkpoint will
-// find them missing, but it could not have read them either. Error kind: Unavailable.
+// removeLost deletes the log files from before the checkpoint that have neither a readable header
+// nor live blocks. Nothing can be recovered from them, not even by an index rebuild that ignores
+// the checkpoint. Error kind: Unavailable.
 func (o opener) removeLost(parts []foundFile, from ckpt.Positions, gone map[format.FileSeq]bool) error {
 	for i := range parts {
 		p := &parts[i]

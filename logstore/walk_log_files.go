@@ -18,7 +18,6 @@ type visitor interface {
 	damage(d Damage) error
 }
 
-// logEnd describes where a log ends.
 type logEnd struct {
 	file     *logFile        // the last file, or nil if it has no readable header
 	seq      format.FileSeq  // number of the last file
@@ -56,8 +55,8 @@ type walker struct {
 	// open opens a file for this walk only, bypassing the page cache if possible.
 	open func(name string) (vfs.File, error)
 	end  logEnd
-	// held is the latest batch found in the last file. It may be torn, so it is visited only once
-	// the walker has seen what follows it.
+	// held is the latest batch found in the last file. It may be a torn write, so the walker passes it
+	// to the visitor only after seeing what follows it.
 	held    format.Frame
 	holding bool
 }
@@ -228,8 +227,8 @@ func (w *walker) walkFooter(p *foundFile, rd *frameReader, reader vfs.File, seal
 	return nil
 }
 
-// checkPosition checks that the log matches the checkpoint: the batch before the position must
-// exist. If it does not, later batches may be lost too, and nothing more is appended to this file.
+// checkPosition checks that the last batch that the checkpoint covers is still in the log. If not,
+// later batches may be lost too, so it reports damage, and the file takes no more appends.
 func (w *walker) checkPosition(p *foundFile, rd *frameReader) error {
 	if w.from.LastPage == 0 {
 		return nil
@@ -279,9 +278,9 @@ func (w *walker) visitHeld(f *logFile, rd *frameReader) error {
 	return w.v.batch(f, &w.held, rd)
 }
 
-// finish handles a page at which no valid frame starts. It decides between the end of the file, a
-// torn batch and damage, and acts on that. more reports that the file continues. If no successor
-// records where the file ended, it ends after its last frame.
+// finish handles a page at which no valid batch starts. It decides whether that is the end of the
+// file, a torn write or damage, and acts on that. more is true if valid batches follow the damage.
+// A file whose end no later file records is taken to end after its last valid batch.
 func (w *walker) finish(p *foundFile, rd *frameReader, e format.Ending, limit format.PageNo, known bool) (more bool, err error) {
 	at, resume := w.end.page, format.PageNo(0)
 	if !e.AtEnd {

@@ -71,7 +71,8 @@ type Served struct {
 	Silent  bool   // all of its connections are unresponsive
 }
 
-// MaxServed limits the clients in a LeaseReport. No access list can hold more.
+// MaxServed limits the clients that a gateway reports for a volume in a lease renewal. It is one
+// more than an access list can hold.
 const MaxServed = MaxAllowed + 1
 
 // Right is what a client may do with a volume. A higher value allows more.
@@ -253,7 +254,8 @@ func ServedFromPB(p *pb.ServedClient) Served {
 // next lease renewal, and Volume.AccessWaits is set until the change is in force.
 //
 // Error kinds: NotFound; Invalid; NoSpace; Version if the cluster version is below 5 (7 for
-// client/ID entries) or the volume's gateway is too old; Held (see AccessChange.Spare).
+// client/ID entries) or the volume's gateway is too old; Held if to.Spare is set and the change
+// would disconnect a client.
 func (c *VolumeCalls) ChangeAccess(ctx context.Context, nameOrID string, to AccessChange) (Volume, error) {
 	return volumeOf(call(ctx, c.link, pb.MetadataClient.ChangeAccess, &pb.ChangeAccessRequest{
 		Volume: nameOrID, Allow: AllowedToPB(to.Allow), Disallow: to.Disallow, All: to.All, Spare: to.Spare,
@@ -311,8 +313,8 @@ func (c Caller) entries() []string {
 	return all
 }
 
-// bareEntry returns name as a list entry without a role prefix. It returns nil if the name is empty,
-// or is reserved for Unix sockets or for one of the cluster's certificates.
+// bareEntry returns the access list entry that matches a plain client name, without a role. It
+// returns nil for an empty name, for "local" (Unix sockets), and for a name of the form ROLE/ID.
 func bareEntry(name string) []string {
 	if _, err := certs.ParseName(name); err == nil || name == "" || name == LocalClients {
 		return nil

@@ -75,8 +75,8 @@ func (c *GatewayCalls) NoteBackup(ctx context.Context, t BackupTrouble) error {
 	return err
 }
 
-// BackupBegun records that a directory holds this cluster's backup, or is about to. From then on a
-// gateway that finds the directory empty does not mistake it for a new backup store (K25). Error
+// BackupBegun records that a directory holds this cluster's backup, or is about to. A gateway that
+// later finds it empty, perhaps unmounted, then does not start a new backup there (K25). Error
 // kinds: Exists if the directory is already recorded; Invalid if the backup belongs elsewhere.
 func (c *GatewayCalls) BackupBegun(ctx context.Context, gateway GatewayID, folder string) error {
 	_, err := call(ctx, c.link, pb.MetadataClient.NoteBackup, &pb.NoteBackupRequest{Gateway: string(gateway), Begun: folder})

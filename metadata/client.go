@@ -29,8 +29,8 @@ const (
 	backoffMax        = 500 * time.Millisecond
 	// maxRedirects limits the redirects that are followed without a pause.
 	maxRedirects = 3
-	// reasonTTL is how long a member's explanation of why there is no leader stays the reported
-	// error, in preference to later network errors from unreachable members.
+	// reasonTTL is how long the client keeps reporting a member's explanation of why there is no
+	// leader, instead of the less useful network errors that it gets from other members.
 	reasonTTL = time.Minute
 )
 
@@ -209,8 +209,8 @@ func (l *link) timeoutError(cause error, reason string) error {
 	return block.Wrap(block.Unavailable, cause, "metadata service: no leader answered (tried %v); last: %s", l.pool.addresses(), reason)
 }
 
-// callOnce makes one attempt. A retryable error is a *Redirect, whose Leader, if set, is where the
-// next attempt goes.
+// callOnce makes one attempt to call the leader. It returns a *Redirect if the call may be retried;
+// the next attempt goes to its Leader address, if that is set.
 func callOnce[Reply any](ctx context.Context, l *link, invoke invocation[Reply]) (*Reply, error) {
 	to, conn, err := l.pool.pick()
 	if err != nil {
@@ -250,7 +250,6 @@ func noConnection(err error) bool {
 	return st.Code() == codes.Unavailable && len(st.Details()) == 0
 }
 
-// endsBefore reports whether a has an earlier deadline than b.
 func endsBefore(a, b context.Context) bool {
 	first, bounded := a.Deadline()
 	last, later := b.Deadline()

@@ -80,15 +80,15 @@ type JoinRequest struct {
 	// been removed, the member is not added back.
 	Again bool
 	Level uint32 // newest cluster version that the member supports
-	// Learns is set while the member still lacks committed Raft entries. A new member becomes a
-	// voter once it calls Join with Learns unset.
+	// Learns is set while the member is a Raft learner that is still catching up. A new member becomes
+	// a voter once it calls Join with Learns unset.
 	Learns bool
 }
 
-// Join makes a member a voter, or updates its addresses. A member calls it at startup. Error kinds:
-// Invalid; Mismatch if the directory belongs to another cluster, or the member had a different
-// directory before; Exists if there are already MaxMembers; NotFound if the member was removed;
-// Version.
+// Join adds a metadata member as a Raft voter, or updates its addresses. Each member calls it at
+// startup. Error kinds: Invalid; Mismatch if its data directory belongs to another cluster, or is
+// not the one it had before; Exists if there are already MaxMembers; NotFound if the member was
+// removed; Version.
 func (c *ClusterCalls) Join(ctx context.Context, r JoinRequest) error {
 	_, err := call(ctx, c.link, pb.MetadataClient.Join, &pb.JoinRequest{
 		Member: MemberToPB(r.Member), Cluster: IDToPB(r.Cluster), Format: r.Format, Again: r.Again, Level: r.Level, Learns: r.Learns,

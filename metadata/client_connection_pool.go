@@ -39,8 +39,8 @@ type pool struct {
 		via     string // the member that relays the calls, or empty
 		conns   map[route]*grpc.ClientConn
 		hung    map[string]time.Time // when each member last accepted a call and did not answer it
-		// cutOff has the members whose last direct call got no answer. If another member names
-		// one of them as its leader, the next call goes through that member (L14).
+		// cutOff has the members whose last direct call got no answer. If another member reports that one
+		// of them is the leader, that other member relays the next call (L14).
 		cutOff map[string]bool
 		// badRelay has the members that failed to relay a call. Each is skipped once, so that other
 		// members get tried as relays.
@@ -92,8 +92,9 @@ func (p *pool) routeLocked() route { return route{p.mu.known[p.mu.current], p.mu
 // moveLocked directs calls to a known member, through via unless that is empty.
 func (p *pool) moveLocked(member int, via string) { p.mu.current, p.mu.via = member, via }
 
-// directAgainLocked reports whether the direct connection to addr is up again. A connection
-// whose packets are dropped looks ready until its keepalive fails, which takes less than hungPenalty.
+// directAgainLocked reports whether calls to addr can stop using a relay, because the direct
+// connection is up again. It first waits out hungPenalty: a connection whose packets are dropped
+// looks ready until its keepalive fails, which takes less time than that.
 func (p *pool) directAgainLocked(addr string) bool {
 	conn := p.mu.conns[route{addr: addr}]
 	if conn == nil || p.hungLocked(addr, hungPenalty) {

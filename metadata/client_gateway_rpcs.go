@@ -171,20 +171,20 @@ func onlyPG(reply *pb.PGsReply, err error) (PGConfig, error) {
 	return page.PGs[0], nil
 }
 
-// PlaceAgain chooses other nodes for a new group that is listed in LeaseReply.Misplaced (L6), and
-// returns the group at a higher membership epoch. The caller must never have opened the group. It
-// must not open the group at r.Membership even if the call fails, because the call may still take
-// effect. Error kinds: as for EnsurePG.
+// PlaceAgain chooses other nodes for a new group that cannot be opened where it was placed (see
+// LeaseReply.Misplaced, L6), and returns it with a higher membership epoch. The caller must never
+// have opened the group, and must not open the old placement (r.Membership) even if the call fails,
+// because the call may still take effect. Error kinds: as for EnsurePG.
 func (c *GatewayCalls) PlaceAgain(ctx context.Context, r ChangeRef) (PGConfig, error) {
 	return onlyPG(call(ctx, c.link, pb.MetadataClient.EnsurePG, &pb.EnsurePGRequest{
 		Volume: IDToPB(r.Volume), Epoch: uint32(r.Epoch), Pg: uint32(r.PG), Abandons: uint32(r.Membership),
 	}))
 }
 
-// Attachment is a client that may reconnect to a volume and resume with its cached state (A12).
+// Attachment is an NBD client that may reconnect to a volume and keep its cached blocks (A12).
 type Attachment struct {
-	// Client is NAME/ATTACHMENT. A list that lets no client reconnect has a placeholder entry in
-	// which Client is empty.
+	// Client is the client's name and the id of its attachment, joined by "/". An empty list would let
+	// any client reconnect, so a list that allows none has one entry with an empty Client.
 	Client string
 	Writes bool // the client has begun to write
 	// Caller is how access lists identify the client. It is zero if that is unknown.
@@ -213,7 +213,7 @@ func AttachedFromPB(all []*pb.Attachment) (out []Attachment) {
 	return out
 }
 
-// NoteNumber is the sequence number of a NoteAttached call within a volume epoch.
+// NoteNumber orders a gateway's updates of the attachment list (NoteAttached) within one epoch.
 type NoteNumber uint64
 
 // NoteAttached records which clients may reconnect to a volume. A call whose number is not above
@@ -225,9 +225,9 @@ func (c *GatewayCalls) NoteAttached(ctx context.Context, volume block.VolumeID, 
 	return err
 }
 
-// NoteAttachedUnder is like NoteAttached, but takes the revision of the access list that the
-// attachments were checked against. It returns an error of kind Stale if the volume's access list
-// has changed since that revision (U6).
+// NoteAttachedUnder records which clients may reconnect, like NoteAttached, but only if the
+// volume's access list is still at the revision that the gateway checked them against. Otherwise it
+// returns an error of kind Stale, so that a removed client stays removed (U6).
 func (c *GatewayCalls) NoteAttachedUnder(ctx context.Context, volume block.VolumeID, epoch block.VolumeEpoch, number NoteNumber,
 	all []Attachment, list AccessNumber,
 ) error {

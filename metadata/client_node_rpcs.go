@@ -108,10 +108,10 @@ func (c *ClusterCalls) MaintainNode(ctx context.Context, id block.NodeID, lasts 
 	return err
 }
 
-// TrustGroup forces the recovery of a group that has too many stale copies to be opened. Each copy
-// is declared complete once its SCL (the LSN up to which it has every record) reaches scl (D3).
-// Acknowledged writes above scl are lost. The lost argument names permanently lost copies, which
-// recovery would otherwise have to wait for (R30).
+// TrustGroup forces the recovery of a group that cannot be opened because too many of its copies
+// are stale (may have lost acknowledged writes). Each copy is declared complete once it has every
+// record up to the LSN scl (D3). Acknowledged writes above scl are lost. The lost argument names
+// permanently lost copies, which recovery would otherwise have to wait for (R30).
 //
 // Error kinds: NotFound if the group does not exist or has no stale copy; Held if a copy named as
 // lost is present.

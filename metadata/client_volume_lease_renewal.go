@@ -38,7 +38,6 @@ type renewals struct {
 	}
 }
 
-// renewal is one volume's entry in a batch.
 type renewal struct {
 	req      *pb.RenewLeaseRequest
 	deadline time.Time
@@ -90,7 +89,6 @@ func (c *GatewayCalls) RenewLease(ctx context.Context, r LeaseReport) (LeaseRepl
 	}, nil
 }
 
-// add queues a renewal for the next call.
 func (rs *renewals) add(own *renewal) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

@@ -85,15 +85,15 @@ type VolumeStatus struct {
 	Standing *Standing
 	// Unused is set if the gateway had no clients when it last reported.
 	Unused bool
-	// CutOff is set if the gateway has lost its lease, but segment daemons still hear from it
-	// (L13).
+	// CutOff is set if the gateway has lost its lease, but segment daemons still hear from it, so it
+	// is alive and merely cannot reach the metadata service (L13).
 	//
 	// This field and those below are not sent to clients, which see only the resulting Problems.
 	CutOff bool
 	// Former is set if the gateway predates cluster version 5, and so lacks some features.
 	Former bool
-	// DiedOver lists the nodes whose daemons died while repairing the volume. It is set only if the
-	// leader has stopped the repair because of those deaths (H4).
+	// DiedOver lists the nodes whose daemons died while repairing the volume. It is set only once the
+	// leader has stopped the repair, so that the volume cannot crash more daemons (H4).
 	DiedOver []block.NodeID
 	// Keyless is a gateway that could not serve the volume to a client, because it lacks the
 	// volume's keys. It is empty if no such gateway is known.
@@ -152,21 +152,21 @@ type Status struct {
 	Settings setting.Values
 }
 
-// Remedies are the operator commands that would help a volume, and that would be accepted now (L9).
+// Remedies says which operator commands would help a degraded volume and be accepted now (L9).
 type Remedies struct {
 	// Reduce lists the unusable zones that every group of the volume could drop in order to accept
 	// writes again.
 	Reduce []block.Zone
 	// Restore is set if the volume's groups that have dropped a zone can add back all their copies.
 	Restore bool
-	// LeftOut lists the unusable nodes that keep those groups from adding their copies back.
+	// LeftOut lists the unusable nodes that keep groups from taking back a zone that they dropped.
 	LeftOut []block.NodeID
 	// Blocked counts the groups with fewer copies on usable nodes than a write quorum.
 	Blocked int
 	// Cancel lists the blocked groups that could write again if their membership change were
 	// canceled.
 	Cancel []block.PGIndex
-	// Lost lists the nodes to declare lost so that the blocked groups continue with their remaining
-	// copies (R30). It is empty if some group has no copy left.
+	// Lost lists the nodes to declare lost so that groups without a write quorum can continue with
+	// their remaining copies (R30). It is empty if some group has no copy left.
 	Lost []block.NodeID
 }

@@ -35,8 +35,8 @@ type Heading struct {
 	Position Position
 	// End is the end of the answering member's log. It is set only in replies to ClusterInfo.
 	End Position
-	// Waits is set if there is no leader, and the answering member is waiting for segment daemons
-	// or other members before it votes (rule D8).
+	// Waits is set if there is no leader, and the answering member will not vote until segment daemons
+	// or other members have told it how far the Raft log was committed (rule D8).
 	Waits bool
 	// Lists is set if the answering member is recovering lost metadata, and wants segment daemons
 	// to list their segments (rule D8).
@@ -81,8 +81,8 @@ func HeadingOf(md grpcmd.MD) (h Heading) {
 	return h
 }
 
-// observed is what a client has learned about its cluster from the members' replies. The log
-// position never decreases, and replies from members of other clusters are ignored.
+// observed is what a client has learned from metadata members' replies: the cluster's id, and the
+// highest committed Raft position, which never decreases. Other clusters' replies are ignored.
 type observed struct {
 	mu struct {
 		sync.Mutex
@@ -217,9 +217,9 @@ func (l *link) Seen() (block.ClusterID, Position) {
 	return h.Cluster, h.Position
 }
 
-// SetSeen gives the client what its process already knows about the cluster, from an earlier run or
-// from its data directory. From then on the client ignores members of other clusters. The call has
-// no effect if the client knows a higher position, or has already met a different cluster.
+// SetSeen gives the client the cluster id and committed Raft position that its process saved
+// earlier. From then on the client ignores members of other clusters. The call has no effect if the
+// client knows a higher position, or has already met a different cluster.
 func (l *link) SetSeen(cluster block.ClusterID, p Position) {
 	l.seen.mu.Lock()
 	defer l.seen.mu.Unlock()
@@ -228,9 +228,9 @@ func (l *link) SetSeen(cluster block.ClusterID, p Position) {
 	}
 }
 
-// Waiting reports whether the member that answered last is waiting for segment daemons or other
-// members before a leader can be elected. A process that waits for a leader before it starts
-// serving could then deadlock with that member.
+// Waiting reports whether the metadata member that answered last will not vote until it hears from
+// segment daemons or other members. A process that waits for a leader before it starts serving
+// could then deadlock with that member.
 func (l *link) Waiting() bool {
 	l.seen.mu.Lock()
 	defer l.seen.mu.Unlock()
@@ -282,8 +282,8 @@ func (l *link) LogEnd(ctx context.Context) (end Position, leads bool, err error)
 }
 
 const (
-	// identifyTimeout limits how long a client looks for a second cluster among its addresses.
-	// identifyGrace limits how long it waits for the other members after the first answer.
+	// identifyTimeout limits how long a new client waits to learn the cluster at each of its
+	// addresses. identifyGrace limits how long it waits for the others after the first answer.
 	identifyTimeout = time.Second
 	identifyGrace   = 300 * time.Millisecond
 )
@@ -399,9 +399,9 @@ func (p Position) Less(q Position) bool { return p.Compare(q) < 0 }
 // String formats the position as "4.17" for term 4, index 17.
 func (p Position) String() string { return fmt.Sprintf("%d.%d", p.Term, p.Index) }
 
-// Sealed returns the position with a checksum, for storing on disk. Members trust the positions
-// that callers report, so a corrupted position could convince every member that it was rolled back,
-// and stop it.
+// Sealed returns the Raft position as text with a checksum, for storing on disk. Processes report
+// their stored position to metadata members, and a member whose log ends before it concludes that
+// it was rolled back. So one corrupted position could stop every member.
 func (p Position) Sealed() string {
 	return fmt.Sprintf("%v %08x", p, crc32.Checksum([]byte(p.String()), castagnoli))
 }

@@ -32,7 +32,7 @@ type DiskHealth struct {
 	Folder string // path of the data directory on the node
 	Failed string // why the disk has failed (rule S3), or empty
 
-	// Dead, Reserved, Free and Heartbeat.Live add up to the disk's capacity.
+	// Dead (garbage), Reserved (for cleaning), Free and Heartbeat.Live add up to the disk's capacity.
 	Dead, Reserved, Free block.ByteCount
 	Fullness             Fullness
 	IndexBlocks          int // data blocks in the in-memory index

@@ -55,8 +55,8 @@ type Copies struct {
 }
 
 // Standing returns the group's fault tolerance. away is the set of copies that cannot be reached,
-// and incomplete the set of those that lack writes. During a membership change, writes need both
-// quorum sets. A copy that is still being built accepts writes too.
+// and incomplete the set of those that lack writes. During a membership change, the worse of the
+// two quorum sets counts. A new copy counts while it is being built, because it accepts writes.
 func (c *Copies) Standing(q Quorum, away, incomplete uint32) Standing {
 	worst := Standing{Reserve: q.Copies, AfterZone: q.Copies, Lacking: q.Copies}
 	for _, set := range c.Sets {
@@ -98,8 +98,8 @@ type Reserve struct {
 	Disks int
 	// Zone is set if all disks of any one zone may fail.
 	Zone bool
-	// Bare counts the volumes that Disks and Zone ignore, because their writes need all copies (see
-	// Quorum.Bears).
+	// Bare counts the volumes that tolerate no failure by design, because a write needs all their
+	// copies (see Quorum.Bears). They are left out of Disks and Zone.
 	Bare int
 }
 

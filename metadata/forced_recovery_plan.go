@@ -31,9 +31,9 @@ type CopyStand struct {
 	SCL, Readable      block.LSN
 }
 
-// usable reports whether the copy holds a consistent state of the group, namely the state at its
-// SCL (the LSN up to which it has every record). A copy that has fetched block ranges from peers is
-// inconsistent until its SCL has reached Readable, the LSN of the newest such range.
+// usable reports whether the copy's blocks are consistent as of its SCL (the LSN up to which it has
+// every record). Blocks that it copied in bulk from peers may be as new as the LSN c.Readable, so
+// until its SCL gets there, it holds a mix of old and new blocks.
 func (c *CopyStand) usable() bool {
 	return c.Presence == CopyPresent && !c.Hydrating && c.Readable <= c.SCL
 }
@@ -41,16 +41,16 @@ func (c *CopyStand) usable() bool {
 // TrustPlan describes how a group that cannot be opened continues with its remaining copies (R30,
 // L12). Copies are given as indexes into PGConfig.Segments.
 type TrustPlan struct {
-	// Best is the usable copy with the highest SCL, and Reached is that SCL. The next gateway to
-	// open the group must recover at least up to Reached.
+	// Best is the surviving copy with the most complete log, and Reached is the LSN up to which it has
+	// every record. The next gateway to open the group must recover at least that far.
 	Best    int
 	Reached block.LSN
-	// Lost are the copies that are declared lost. Rebuild are the surviving copies that hold data
-	// above Reached or are partially copied. Each copy in either list is replaced by an empty one
-	// on the same node.
+	// Lost are the copies that are declared lost. Rebuild are survivors that were still copying blocks
+	// from peers, or hold copied blocks newer than the LSN Reached. Each copy in either list is
+	// replaced by an empty one on the same node.
 	Lost, Rebuild []int
-	// Voters is the new quorum set, and Joined are its members that were not in the old set. Both
-	// are empty below SurvivorsLevel, and if no copy changes.
+	// Voters is the new quorum set, and Joined are its members that were not in the old set. Both are
+	// empty if no copy changes, or if the cluster version is below SurvivorsLevel.
 	Voters, Joined []int
 	// AtRisk is set if acknowledged writes may exist on none of the usable copies.
 	AtRisk bool
@@ -60,12 +60,12 @@ type TrustPlan struct {
 var ErrNoTrustNeeded = block.Errorf(block.Held, "the group can be opened without forcing recovery")
 
 // PlanTrust plans the forced recovery of group p of a volume with quorum q, at the given cluster
-// version. stands has an entry for each of the group's segments. That includes non-voters (segments
-// outside the quorum set), because they catch up from their peers, and may be the only survivors
+// version. stands is the state that each of the group's segments reports. That includes segments
+// outside the quorum set, because they catch up from their peers, and may be the only survivors
 // that have a write.
 //
-// The plan cancels any membership change in progress, so the voters are the members of the old set.
-// Error kinds: Held (ErrNoTrustNeeded), Unavailable, Version.
+// The plan cancels any membership change in progress, so it starts from the old quorum set. Error
+// kinds: Held (ErrNoTrustNeeded), Unavailable, Version.
 func PlanTrust(p *PGConfig, q Quorum, stands []CopyStand, level uint32) (TrustPlan, error) {
 	s := survivors{p: p, q: q.Of(len(p.Sets[0])), stands: stands}
 	for i := range stands {
@@ -104,7 +104,6 @@ func PlanTrust(p *PGConfig, q Quorum, stands []CopyStand, level uint32) (TrustPl
 	return plan, nil
 }
 
-// survivors holds the input of PlanTrust.
 type survivors struct {
 	p      *PGConfig
 	q      Quorum // of the voters
@@ -180,9 +179,9 @@ func (s *survivors) best() int {
 	return best
 }
 
-// chooseVoters sets plan.Voters and plan.Joined. It keeps the quorum set if its remaining members
-// can open the group with all the data of the best copy. Otherwise the new set is those members plus
-// the usable copies outside the set.
+// chooseVoters picks the quorum set after a forced recovery (plan.Voters and plan.Joined). It keeps
+// the old set if its survivors can open the group and include the most complete copy. Otherwise the
+// new set is those survivors plus the usable copies outside the set.
 func (s *survivors) chooseVoters(plan *TrustPlan) {
 	rest := slices.DeleteFunc(slices.Clone(s.p.Sets[0]), func(i int) bool {
 		return slices.Contains(plan.Lost, i) || slices.Contains(plan.Rebuild, i)
@@ -206,9 +205,9 @@ func (s *survivors) chooseVoters(plan *TrustPlan) {
 	slices.Sort(plan.Voters)
 }
 
-// limit restricts a plan to what a cluster below SurvivorsLevel can do, which is to declare voters
-// lost. It returns an error if the restricted plan would discard writes, or could open the group on
-// a copy that mixes old and new blocks.
+// limit restricts a recovery plan to what a cluster version below SurvivorsLevel supports:
+// declaring members of the quorum set lost. It returns an error if the restricted plan would
+// discard writes, or could open the group on a copy that mixes old and new blocks.
 func (s *survivors) limit(plan TrustPlan, level uint32) (TrustPlan, error) {
 	refuse := func(i int, why string) (TrustPlan, error) {
 		return TrustPlan{}, block.Errorf(block.Version,

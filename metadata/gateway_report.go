@@ -23,9 +23,9 @@ const (
 	GatewayForgottenAfter = 24 * time.Hour
 	// MaxGateways limits the length of the list.
 	MaxGateways = 2000
-	// MaxNotices limits the notices in one report.
+	// MaxNotices limits the warnings (GatewayNotice) in one report from a gateway.
 	MaxNotices = 16
-	// MaxNoticeNames limits the names in one notice.
+	// MaxNoticeNames limits the volumes or clients that one GatewayNotice names.
 	MaxNoticeNames = 8
 	// MaxNoticeDetail limits a notice's detail, in bytes.
 	MaxNoticeDetail = 1024
@@ -49,11 +49,11 @@ type NoticeKind uint32
 const (
 	// NoticeCertificate means that one of the gateway's own certificates expires in Left.
 	NoticeCertificate NoticeKind = 1
-	// NoticeKeys means that the gateway could not unwrap the keys of the volumes in Names,
-	// or, without names, could not read one of its key sources. Detail has the error.
+	// NoticeKeys means that the gateway could not decrypt the data keys of the volumes in Names. If
+	// Names is empty, it could not read one of its key sources. Detail has the error.
 	NoticeKeys NoticeKind = 2
-	// NoticePlainClients means that the gateway has certificates and admits clients without TLS,
-	// although the operator has not chosen that. Names are the clients connected without TLS.
+	// NoticePlainClients means that the gateway has certificates but, by default and not by the
+	// operator's choice, also admits clients without TLS. Names lists those that are connected.
 	NoticePlainClients NoticeKind = 3
 	// NoticeClientCertificates means that certificates of the connected clients in Names
 	// expire soon, the first in Left.

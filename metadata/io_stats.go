@@ -38,9 +38,9 @@ func LatencyClass(took time.Duration) int {
 // omit it.
 const TellTrafficEvery = 5 * time.Second
 
-// requestNames holds the counter names for one kind of request. Traffic is sent in the generic map
-// of named counters, so that older releases forward it too. Counters that are 0 are omitted, except
-// for the byte counters, whose presence shows that traffic was reported.
+// requestNames holds the names under which a lease renewal carries the statistics of reads, or of
+// writes. They go in its generic map of counters, so that older releases forward them too. Zero
+// counters are omitted, except for the byte counters, which show that traffic was reported.
 type requestNames struct {
 	bytes, time string
 	took        [LatencyClasses]string

@@ -10,7 +10,7 @@ const (
 	MaxVolumes = 4096
 	// MaxMaintenance limits how long a node may be in maintenance.
 	MaxMaintenance = 24 * time.Hour
-	// MaxPause limits how long changes may be paused.
+	// MaxPause limits how long an operator may pause the repairs and moves of copies.
 	MaxPause = 30 * 24 * time.Hour
 	// MaxWithin limits the tolerance of a rebalance: how far a disk's usage may stay from its
 	// zone's mean, in percent of the mean.
@@ -32,13 +32,13 @@ const (
 	// MaxChanging limits the concurrent membership changes of a volume, and the changing groups
 	// that one lease renewal lists.
 	MaxChanging = 1024
-	// MaxLacking limits the groups that one lease renewal reports as incomplete.
+	// MaxLacking limits the groups with incomplete copies that one lease renewal reports.
 	MaxLacking = 4096
 	// MaxMapped limits the volumes in one call of MapVolumes.
 	MaxMapped = 64
 	// MaxAsked limits the nodes that one daemon or gateway is asked to probe for reachability.
 	MaxAsked = 64
-	// MaxUnopened limits the groups that OpenDone lists.
+	// MaxUnopened limits the groups that a gateway may report as not yet opened (see OpenDone).
 	MaxUnopened = 1024
 	// MaxRenewals limits the leases that one call renews.
 	MaxRenewals = 512
@@ -54,9 +54,9 @@ const (
 	Level = 7
 	// RepairLevel is the first cluster version at which copies are rebuilt automatically.
 	RepairLevel = 5
-	// CardLevel is the first cluster version at which segments store descriptors (see Card). An
-	// older segment daemon cannot read descriptors, so it can be restarted only while the cluster
-	// is below this version.
+	// CardLevel is the first cluster version at which each segment stores a copy of its volume's
+	// metadata (see Card). An older segment daemon cannot read that copy, so it can be restarted only
+	// while the cluster is below this version.
 	CardLevel = 5
 	// MaxRequestBytes and MaxReplyBytes limit the size of gRPC messages.
 	MaxRequestBytes = 4 << 20

@@ -33,8 +33,8 @@ func nameOf(names []string, i int) string {
 }
 
 // Session is a random id for one start of a segment daemon. When two registrations have the same
-// boot number, the session tells a retry by the same process from a second process, or from an
-// older copy of the data directory (rule R28).
+// boot number (count of starts), the session shows whether one process is retrying, or the second
+// comes from another process or an older copy of the data directory (rule R28).
 type Session [16]byte
 
 // NewSession returns a random session for a starting daemon.
@@ -54,27 +54,28 @@ type NodeRegistration struct {
 	Format   uint32          // format of the data directory
 	Session  Session         // if zero, the Client fills in its own
 	Cluster  block.ClusterID // the cluster that the directory belongs to; zero if it is new
-	// Level is the newest cluster version that the daemon supports. A daemon below version 5
-	// reports no Length. If its directory was rolled back, it is refused, whereas a newer daemon is
-	// admitted with its copies marked stale.
+	// Level is the newest cluster version that the daemon supports. Length is the length of its log,
+	// which reveals a data directory that was rolled back. The service admits such a daemon with its
+	// copies marked stale. A daemon below version 5 reports no Length and cannot mark its copies, so
+	// after a rollback the service refuses it.
 	Level  uint32
 	Length block.LogLength
-	// Doubted is set if the directory was found to be older than the node's last known state, and
-	// the daemon has marked all its segments as stale (D3).
+	// Doubted is set if the daemon has marked all its segments as stale, because its data directory
+	// was rolled back and may have lost acknowledged writes (D3).
 	Doubted bool
 	// Machine is the machine that the daemon runs on (H10), or empty if it reports none.
 	Machine string
-	// Former lists the sessions of the directory's earlier starts, going back far enough to include
-	// the last start that the service admitted. A different copy of the directory would list
-	// different sessions.
+	// Former lists the session ids of earlier starts from this data directory, back to at least the
+	// last start that the service admitted. The service thus recognizes a diverged copy of the
+	// directory, which would list different ones.
 	Former []Session
 }
 
 // MaxFormer limits the length of NodeRegistration.Former.
 const MaxFormer = 100
 
-// OlderFolder is the error returned to a daemon whose directory is older than the node's last known
-// state (D3). The daemon marks all its segments as stale, adopts the boot number Take, and
+// OlderFolder is the error for a segment daemon whose data directory was rolled back (D3). The
+// daemon marks all its segments as stale, sets its boot number (count of starts) to Take, and
 // registers again.
 type OlderFolder struct {
 	Take block.Boot
@@ -195,18 +196,18 @@ type Heartbeat struct {
 	// volumes if AllUses is set (H21). It has at most MaxUses entries.
 	Uses    []VolumeUse
 	AllUses bool
-	// Reached answers HeartbeatReply.Ask.
+	// Reached says which of the nodes in HeartbeatReply.Ask this node could connect to.
 	Reached Reached
 	// Keeps is set if the daemon can act as repair worker for a detached volume.
 	Keeps bool
-	// Writers are the writers that have sent a message to one of the node's copies since the last
-	// heartbeat (L13). There are at most MaxVolumes.
+	// Writers are the gateways that have contacted the node's copies since the last heartbeat, and so
+	// are alive even if they have lost their lease (L13). There are at most MaxVolumes.
 	Writers []ActiveWriter
-	// Machine is as in NodeRegistration. Below cluster version 5 the service did not store it, so a
-	// daemon that registered then has to register again.
+	// Machine names the machine that the daemon runs on. The service stores it at registration, but
+	// not below cluster version 5, so a daemon that registered then has to register again.
 	Machine string
-	// Whole acknowledges HeartbeatReply.Whole. It lists the restored volumes whose segment
-	// descriptors on this node all record that the volume has copied all its data from the backup.
+	// Whole acknowledges HeartbeatReply.Whole. It lists the volumes for which all segments on this
+	// node have recorded that the restore from the backup is complete.
 	Whole []block.VolumeID
 }
 
@@ -229,16 +230,16 @@ type HeartbeatReply struct {
 	Drop []SegmentRef
 	// Scrub asks the node to start a scrub pass now.
 	Scrub bool
-	// Length is the greatest log length that this daemon process has reported. If the daemon's log
-	// is now shorter, its disk and memory were rolled back together (D5).
+	// Length is the greatest length of its on-disk log that this daemon process has ever reported. If
+	// the log is now shorter, the machine was rolled back, memory included (D5).
 	Length block.LogLength
 	// Trust lists the stale segments that an operator has declared complete.
 	Trust []TrustedSegment
 	// WentBack is set if a gateway has found that this daemon process has lost data that it had
 	// acknowledged (D6).
 	WentBack bool
-	// Grown lists the volumes whose name, size, access list or keys have changed, so that their
-	// segment descriptors are out of date.
+	// Grown lists the volumes whose name, size, access list or keys have changed. The node must
+	// refresh the copy of that metadata that it stores with each segment (see Card).
 	Grown []block.VolumeID
 	// Whole lists the volumes that have copied all their data from the restore point that they were
 	// created from. The node must record that in their segment descriptors.
@@ -330,12 +331,13 @@ type Node struct {
 	// that no probe has confirmed that the node accepts connections. Missed means that the gateway
 	// that asks for the group has failed to reach the node.
 	Untried, Missed bool
-	// Level is the version reported in the node's heartbeats; it is not sent to clients. Outdated
-	// is set if the cluster has encrypted volumes and the daemon cannot store them, so that it gets
-	// no new copies.
+	// Level is the newest cluster version that the daemon supports; it is not sent to clients.
+	// Outdated is set if the cluster has encrypted volumes and the daemon is too old to store them.
+	// Such a node gets no new copies.
 	Level    uint32
 	Outdated bool
-	// Certificate is as in the node's heartbeats (C4). Clients see it only in Problems.
+	// Certificate is the days until the node's certificate expires, or 0 if that is not soon (C4).
+	// Clients see it only in Problems.
 	Certificate int
 	// Unsure counts the node's copies that report that they may lack acknowledged data. Clients see
 	// it only in Problems.

@@ -25,8 +25,8 @@ var legacyEvents = map[EventCode]string{
 	EventVolumeUndeleted: "is back, was deleted",
 }
 
-// Legacy returns the event in the form that is stored below EventCodeLevel: without a code, and in
-// the released wording if released builds match its text.
+// Legacy returns the event as clusters below EventCodeLevel store it: without a code, and with the
+// old wording if older releases recognize the event by its text.
 func (e Event) Legacy() Event {
 	if text, ok := legacyEvents[e.Code]; ok {
 		e.What = text + strings.TrimPrefix(e.What, e.Code.Text())

@@ -15,9 +15,9 @@ type Segment struct {
 	// recovery may rely on its data (R25). A group's original segments start out hydrated, because
 	// there is nothing that they could have missed.
 	Hydrated bool
-	// Doubted is set if the node was rolled back after the segment was placed on it. If the segment
-	// is missing from the disk, it may then have been lost in the rollback, rather than never
-	// created.
+	// Doubted is set if the node's disk was rolled back after the segment was placed on it. If the
+	// disk lacks the segment, the rollback may have erased it, so it cannot be assumed that the
+	// segment was never created.
 	Doubted bool
 
 	Node    block.NodeID
@@ -43,9 +43,9 @@ type PGConfig struct {
 	// zone, and replaced ones that their nodes have not deleted yet. A gateway that missed the
 	// membership change may still read from them, and opening the volume does not fence them (R14).
 	Departed int
-	// Reached is the highest LSN that a copy had at a forced recovery of the metadata service or of
-	// this group. If a gateway that opens the group finds only lower LSNs, the copies that answered
-	// are behind or were rolled back (D14).
+	// Reached is the highest LSN that any copy had when an operator forced the recovery of this group
+	// or of the metadata service. A gateway that opens the group must find at least that LSN;
+	// otherwise the copies that answered it are behind or were rolled back (D14).
 	Reached block.LSN
 	// GivenUp is the volume's epoch at the time when copies that the group needed for a write
 	// quorum were declared lost, or 0 if none were. Until the group has been opened in a later
@@ -136,7 +136,7 @@ type PGMembership struct {
 type ReplaceRequest struct {
 	Volume string // name, or id in string form
 	PG     block.PGIndex
-	// Leaving is the old segment's id in string form, or its node.
+	// Leaving names the segment to replace, by its id in string form or by its node.
 	Leaving string
 	// To is the node for the new segment. If it is empty, the service chooses one.
 	To block.NodeID
@@ -184,7 +184,7 @@ type Lack struct {
 	Opening bool
 }
 
-// GroupLack is a Lack with its group.
+// GroupLack identifies a protection group and its incomplete copies.
 type GroupLack struct {
 	PG block.PGIndex
 	Lack
@@ -197,9 +197,9 @@ type Lacking struct {
 	More   bool
 }
 
-// Known returns the listed groups, each with the membership epoch that the reporting gateway last
-// saw. That epoch is out of date if a change began and was canceled before the gateway heard of it.
-// The gateway's report on a group's copies is used only if the epoch matches the committed one.
+// Known returns the groups with incomplete copies, each with the membership epoch that the
+// reporting gateway last saw. The leader uses a group's report only if that epoch is the committed
+// one. It differs if a membership change began and was canceled before the gateway heard of it.
 func (l *Lacking) Known() (known []PGMembership) {
 	if l != nil {
 		for _, g := range l.Groups {
@@ -220,12 +220,12 @@ type Repair struct {
 	Node   block.NodeID
 	Copies int // copies still on the node
 	Moving int // how many of them are being rebuilt elsewhere now
-	// Kept is set if the copies stay on the node. In is the time until the node is declared lost,
-	// if nothing changes. Why explains what prevents the copies from being rebuilt, either at that
-	// time or at all. Commands in Why are in backquotes, as for NewProblem.
+	// Kept is set if the copies are not being moved off the node. In is the time until the node is
+	// declared lost, if nothing changes. Why tells the operator what prevents rebuilding the copies
+	// elsewhere, then or at all. Commands in Why are in backquotes, as for NewProblem.
 	Kept bool
 	In   time.Duration
 	Why  string
-	// Obstacle is the code of Why, if it has one.
+	// Obstacle identifies for programs what prevents the rebuild. It may be empty.
 	Obstacle Obstacle
 }

@@ -43,10 +43,10 @@ type Rebuild struct {
 	Why      string // why the scheduled rebuild does not begin, for people
 }
 
-// Obstacle is a reason why copies are not rebuilt. It is empty for a reason that has no code.
+// Obstacle identifies, for programs, why a failed node's copies are not rebuilt. It may be empty.
 type Obstacle string
 
-// The obstacles that have a code.
+// The reasons why a node's copies are not rebuilt that programs can test for.
 const (
 	ObstacleCommonCause Obstacle = "common-cause" // several nodes failed together, so their data is probably intact
 	ObstacleNoTarget    Obstacle = "no-target"    // no other node can take the copies
@@ -118,7 +118,7 @@ type Event struct {
 	Code    EventCode // empty for most actions that were recorded below EventCodeLevel
 }
 
-// fixedEventTexts holds the text of each event that also has a legacy wording.
+// fixedEventTexts holds today's wording of the events that older releases recognize by their text.
 var fixedEventTexts = map[EventCode]string{
 	EventRecovered:       "is back",
 	EventDown:            "is down",

@@ -16,9 +16,8 @@ import (
 type Card struct {
 	Volume Volume // only the id, name, version, sizes, quorums, keys, creation time, origin and access list
 	Group  PGConfig
-	// At is the committed position of the Raft log when the metadata service supplied this
-	// descriptor. It lets a daemon detect a service that was rolled back to before the group
-	// existed (D8).
+	// At is the committed position of the metadata service's Raft log when it supplied this Card. It
+	// lets a daemon detect that the service was rolled back to before the group existed (D8).
 	At Position
 }
 

@@ -1,6 +1,6 @@
 package format
 
-// Ending describes what a walk of a log file finds at the point where the next frame is missing.
+// Ending describes what recovery sees at the point in a log file where it finds no valid batch.
 type Ending struct {
 	Sealed bool // another file follows this one, and records where it ended
 	AtEnd  bool // if Sealed: the file ended here
@@ -9,7 +9,7 @@ type Ending struct {
 	Whole  bool // the previous batch has all of its payload
 }
 
-// Verdict is the interpretation of an Ending.
+// Verdict says why a log file has no next batch: a clean end, a torn write, or damage.
 type Verdict uint8
 
 // The verdicts, one for each kind of ending.
@@ -34,9 +34,9 @@ type rule struct {
 	verdict Verdict
 }
 
-// rules distinguishes the end of the log from a torn tail and from damage (trap T14). Exactly one
-// rule matches each ending. A batch is written only after the previous one is durable, so anything
-// that follows a batch, even a torn one or a next file, proves that it was complete.
+// rules tells the clean end of the log from a torn write and from damage (trap T14). Exactly one
+// rule matches each Ending. A batch is written only after the previous one is durable, so anything
+// that follows a batch, even a torn batch or another file, proves that it was written in full.
 var rules = [...]rule{
 	{"A: the file ends at the length that the next file records", func(e Ending) bool { return e.Sealed && e.AtEnd }, EndOfFile},
 	{"B: a closed file has a gap, with valid batches after it", func(e Ending) bool { return e.Sealed && !e.AtEnd && e.Later }, DamagedGap},

@@ -52,7 +52,7 @@ const (
 	// MaxFileSize keeps a page number within 16 bits.
 	MaxFileSize = 256 * block.MiB
 
-	// MaxHeaderPages limits the space for the descriptors of one batch.
+	// MaxHeaderPages limits the length of a batch's header, which describes each of its records.
 	MaxHeaderPages = 32
 	// MaxBatchRecords keeps a batch within one pwritev, which takes up to 1,024 buffers.
 	MaxBatchRecords = 1000
@@ -192,7 +192,7 @@ func (t RecordType) String() string {
 	return "unknown"
 }
 
-// IsChange reports whether records of type t are linked into a segment's chain.
+// IsChange reports whether type t is written by a gateway, and so has an LSN in the record chain.
 func (t RecordType) IsChange() bool { return t >= TypeWrite && t <= TypeEpochOpen }
 
 // MaxBlocks is the number of blocks in the largest protection group.

@@ -17,8 +17,8 @@ type Round uint32
 
 // Mark is the content of a log record that begins or ends a hydration.
 type Mark struct {
-	// LSN is, for a Begin, the LSN up to which the segment already has all changes: its floor. For
-	// an End it is the LSN from which the segment continues with ordinary records.
+	// LSN is, at the start of a hydration, the LSN up to which the segment already has all changes. At
+	// the end, it is the LSN after which the segment continues with ordinary log records.
 	LSN    block.LSN
 	Copies uint32 // Copy records in the round so far
 	Round  Round
@@ -28,19 +28,19 @@ type Mark struct {
 // never was. Checkpoints save the exported fields.
 type State struct {
 	On bool
-	// Spoiled is set during a replay if some of the copied data has been lost.
+	// Spoiled is set if a replay finds that the log has lost some of the blocks copied from peers.
 	Spoiled bool
-	// After is the LSN up to which the segment already had all changes: its floor. Index leaves
-	// that have changed since then must be copied.
+	// After is the segment's oldest readable LSN when copying from peers began. Only the index leaves
+	// (2 MiB ranges) that have changed since that LSN must be copied.
 	After  block.LSN
 	Copies uint32    // Copy records so far
 	Round  Round     // the latest round
 	High   block.LSN // highest LSN as of which a leaf was copied; no block is newer
 	// Filled holds the partly copied leaves, by leaf number.
 	Filled map[int]Filling
-	// First is the LSN after which the log has records. Anything earlier was copied from peers as
-	// blocks. Solid is the lowest LSN that can be read, because copied blocks may be that new. Both
-	// remain set after hydration has ended.
+	// First is the LSN at which the segment's log records start; earlier changes were copied from
+	// peers as blocks. Solid is the LSN of the newest such blocks, and so the lowest LSN at which a
+	// read is consistent. Both remain set after the copying has ended.
 	First, Solid block.LSN
 
 	starting bool // Start was called, and its record has not been applied yet
@@ -56,15 +56,15 @@ type Filling struct {
 type Index interface {
 	// Floor returns the segment's floor, its oldest readable LSN.
 	Floor() block.LSN
-	// Raise raises the floor to l. It returns false, and does nothing, if l is not on the chain.
+	// Raise raises the oldest readable LSN to l. It fails unless l is on the gapless record chain.
 	Raise(l block.LSN) bool
-	// Jump resumes the chain at l, even if records up to l are missing (chain.Chain.Jump).
+	// Jump makes the segment count as complete up to l, even without the records (chain.Chain.Jump).
 	Jump(l block.LSN) bool
-	// Forget resets the LSNs of all index leaves, so that each counts as older than any peer's.
+	// Forget resets the LSN of every index leaf (2 MiB range), so that all are copied again.
 	Forget()
-	// Mixed marks a leaf as being overwritten by a copy, which invalidates its LSN.
+	// Mixed invalidates an index leaf's LSN, because a peer's blocks are replacing the leaf's own.
 	Mixed(leaf int)
-	// Whole records that a leaf has all versions up to l, which may be lower than before.
+	// Whole records that an index leaf is fully copied as of l, which may be below its former LSN.
 	Whole(leaf int, l block.LSN)
 }
 
@@ -85,14 +85,14 @@ func (s *State) Clone() State {
 	return c
 }
 
-// Still reports whether the floor (the oldest readable LSN) must not move. Raising it now would
-// apply records to the block map in memory only, because a replay of the log jumps over those
-// records.
+// Still reports whether the segment's oldest readable LSN must stay fixed, because blocks are being
+// copied from peers. Raising it would apply records to the block map that a replay of the log
+// skips, so the map would differ after a restart.
 func (s *State) Still() bool {
 	return s.On || s.starting && !mutant.On(mutant.FloorRisesDuringHydration)
 }
 
-// Cancel notes that the record that Start prepared will not be logged.
+// Cancel undoes Start, for when the record that begins the hydration will not be logged.
 func (s *State) Cancel() { s.starting = false }
 
 // Start returns the content of a Begin record: the LSN up to which the segment already has all
@@ -109,18 +109,18 @@ func (s *State) Start(floor block.LSN) Mark {
 	return Mark{LSN: floor, Round: s.Round + 1}
 }
 
-// Mark returns the progress of the current hydration, as the content of an End record that resumes
-// the chain at l.
+// Mark returns the content of the log record that ends the current hydration. It holds the progress
+// so far, and the LSN l after which the segment continues with ordinary records.
 func (s *State) Mark(l block.LSN) Mark { return Mark{LSN: l, Copies: s.Copies, Round: s.Round} }
 
-// at reports whether s has made exactly the progress that m records. Counting the copied ranges is
-// not enough: an earlier attempt (round) may have had as many, and the log may have lost both its
-// end and all ranges of this one.
+// at reports whether s is in the same attempt to copy from peers (round) as the log record m, and
+// has seen as many copied ranges. The count alone is not enough: an earlier round may have had as
+// many, and the log may have lost both that round's end and all ranges of m's round.
 func (s *State) at(m Mark) bool {
 	return s.Copies == m.Copies && (s.Round == m.Round || mutant.On(mutant.AbandonedHydrationCounts))
 }
 
-// Begin applies the record that Start prepared, which starts or resumes hydration.
+// Begin applies the log record that starts or resumes copying blocks from peers; see Start.
 func (s *State) Begin(x Index, m Mark) {
 	s.starting = false
 	switch {
@@ -140,9 +140,9 @@ func (s *State) Begin(x Index, m Mark) {
 	}
 }
 
-// follows reports whether the Begin record m can start a new round of copying in the current state.
-// A round that copies everything always can. Any other round skips what earlier rounds copied, so s
-// must have seen the previous round end.
+// follows reports whether log record m may start a new attempt (round) to copy blocks from peers. A
+// round that copies everything always may. Any other skips what earlier rounds copied, so s must
+// have seen the previous round end.
 func (s *State) follows(x Index, m Mark) bool {
 	switch {
 	case m.Copies != 0: // m resumes a round that this state has not seen
@@ -201,7 +201,7 @@ func (s *State) Copy(x Index, r Run) {
 	}
 }
 
-// End applies an End record, which resumes the chain at m.LSN.
+// End applies the log record that ends copying from peers. Ordinary records resume after m.LSN.
 func (s *State) End(x Index, m Mark) {
 	missed := s.Spoiled || !s.at(m)
 	if mutant.On(mutant.LostLeafDataIgnored) {
@@ -230,8 +230,8 @@ func (s *State) MayCopy(floor, cut block.LSN) error {
 	return nil
 }
 
-// MayEnd returns nil if hydration may end, with the chain resuming at the LSN cut. Error kinds:
-// Invalid, Unavailable (some leaves are only partly copied, and what arrived of them is not used).
+// MayEnd returns nil if copying from peers may end, with ordinary records resuming after LSN cut.
+// Error kinds: Invalid, Unavailable (some index leaves are only partly copied, and are not used).
 func (s *State) MayEnd(floor, cut block.LSN) error {
 	switch {
 	case !s.On || cut < floor:
@@ -271,9 +271,9 @@ func (s *State) Gives(floor block.LSN) error {
 	return nil
 }
 
-// Tells returns nil if the log can supply the records above the LSN after. Error kinds: Unavailable
-// (hydration is in progress), NotFound (those changes were copied as blocks, without their
-// records).
+// Tells returns nil if this segment can send a peer its log records above the LSN in after. Error
+// kinds: Unavailable (it is still copying blocks from peers), NotFound (it received those changes
+// as copied blocks, and never had their records).
 func (s *State) Tells(after block.LSN) error {
 	switch {
 	case s.On:

@@ -6,12 +6,12 @@ import (
 	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
-// Drafts builds an index's block map as of the floor (the oldest readable LSN) from records that
-// arrive in any order. It keeps an LSN with each block, and the highest LSN wins. That takes 8
-// bytes per block more than the finished index.
+// Drafts builds a segment's block map, as of its oldest readable LSN, from log records that arrive
+// in any order. It keeps an LSN with each block so that the newest write wins, which takes 8 bytes
+// per block more than the finished map.
 type Drafts struct{ slots []draftSlot }
 
-// draftSlot is one index leaf (2 MiB): the latest record that wiped all of it, and its blocks.
+// draftSlot collects a 2 MiB range: its blocks, and the last ZERO or TRIM that covered all of it.
 type draftSlot struct {
 	lsn   block.LSN
 	flags uint16
@@ -38,8 +38,8 @@ func (s *draftSlot) open() *draft {
 	return s.draft
 }
 
-// Data adds a block of a WRITE or RELOC. If the same version is found at several locations, the new
-// location l replaces the known location only if the block was moved from there.
+// Data adds block b, which was written at lsn and is stored at l. The version with the highest LSN
+// wins. For equal LSNs, l wins only if the block was moved there from the known location.
 func (t *Drafts) Data(b block.Index, lsn block.LSN, l format.Location, sum block.Sum, from format.Location) {
 	d := t.slot(int(b / blockmap.LeafBlocks)).open()
 	i := b % blockmap.LeafBlocks
@@ -74,9 +74,9 @@ func (d *draft) wipe(from, n int, flags uint16, lsn block.LSN) {
 	}
 }
 
-// Settle moves the collected blocks into base, as of the LSN floor, and releases the drafts.
-// Cleaning may have discarded ZEROs and TRIMs, so the last change to an index leaf is unknown.
-// Every leaf therefore counts as changed at floor, including leaves without a draft (base.Since).
+// Settle moves the collected blocks into the block map base, as of the LSN floor, and empties t.
+// The cleaner may have discarded ZERO and TRIM records, so it is unknown when each 2 MiB leaf last
+// changed. Every leaf, even one with no blocks, therefore counts as changed at floor (base.Since).
 func (t *Drafts) Settle(base *blockmap.Settled, floor block.LSN) {
 	base.Since = floor
 	for i := range t.slots {

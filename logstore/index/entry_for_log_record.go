@@ -5,8 +5,8 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// Version is what the index keeps of a WRITE, ZERO, TRIM or EPOCH_OPEN record. It is the value of
-// the record's entry in the chain.
+// Version is what the index keeps of one log record from a gateway (WRITE, ZERO, TRIM or
+// EPOCH_OPEN): the block range, and the location and checksums of any data.
 type Version struct {
 	Type  format.RecordType
 	Block block.Index
@@ -19,7 +19,7 @@ type Version struct {
 	Places []format.Location
 }
 
-// VersionOf returns the Version for the change d, whose payload starts at loc.
+// VersionOf returns the index entry for the log record d, whose payload starts at loc.
 func VersionOf(d *format.Descriptor, sums []block.Sum, loc format.Location) Version {
 	v := Version{Type: d.Type, Block: block.Index(d.Block), Count: block.Count(d.Count)}
 	if d.Type == format.TypeWrite {

@@ -20,9 +20,9 @@ type Index struct {
 	Chain   chain.Chain[Version]
 	Recent  blockmap.Recent
 	Settled blockmap.Settled
-	// Opens lists the EPOCH_OPENs at or below the floor, one per gateway takeover. The records
-	// between an entry's Prev and LSN were annulled. The slice is replaced, never modified, so that
-	// a scan can keep using the slice it was given.
+	// Opens lists the gateway takeovers at or below the oldest readable LSN. Each discarded the old
+	// gateway's unacknowledged records between its Prev and LSN. The slice is replaced, never
+	// modified, so that a log scan can keep using the slice it was given.
 	Opens []Opening
 	// Hydration is the state of the current or last hydration, if any.
 	Hydration hydration.State
@@ -61,7 +61,7 @@ func Annulled(opens []Opening, l block.LSN) bool {
 	return i < len(opens) && opens[i].Prev < l // opens[i] is the first above l
 }
 
-// Add adds a record to the chain, and counts its blocks if the chain keeps it.
+// Add adds a record to the segment's chain. If it is kept, its blocks count as live data.
 func (x *Index) Add(e chain.Entry[Version]) chain.Verdict {
 	verdict := x.Chain.Add(e, x)
 	switch verdict {
@@ -111,8 +111,8 @@ func (x *Index) Drop(e chain.Entry[Version]) {
 	e.Value.References(func(l format.Location, n int) { x.account(l, -n) })
 }
 
-// Settle moves a record's versions to x.Settled, once the floor (the oldest readable LSN) has
-// reached the record.
+// Settle moves a record's blocks to x.Settled, which keeps one version per block. It is called once
+// the oldest readable LSN has reached the record, so no read can need an older version.
 func (x *Index) Settle(e chain.Entry[Version]) {
 	v := &e.Value
 	switch {
@@ -181,8 +181,8 @@ func (x *Index) Resolve(at block.LSN, first block.Index, n block.Count, fn func(
 	}
 }
 
-// Relocate changes the location of block b of the record at lsn, if the index still has the block
-// at location from (compare-and-set). It reports whether it did.
+// Relocate records that block b, written at lsn, has moved on disk. It does so only if the index
+// still has the block at location from (compare-and-set), and reports whether it did.
 func (x *Index) Relocate(b block.Index, lsn block.LSN, from, to format.Location) bool {
 	if n := x.Recent.LiesAt(b, from.Packed()); n != nil {
 		n.Place, lsn = to.Packed(), n.LSN
@@ -206,14 +206,13 @@ func (x *Index) RelocateRun(d *format.Descriptor, to format.Location) {
 	}
 }
 
-// accountMove accounts for the move of one block.
 func (x *Index) accountMove(from, to format.Location) {
 	x.account(from, -1)
 	x.account(to, 1)
 }
 
-// PointsAt reports whether the index still points to l for block b, either in the record at lsn or
-// in any other version, such as a repaired one.
+// PointsAt reports whether the data at l is still live: whether the index uses it for block b, in
+// the record at lsn or in any other version, such as a repaired one.
 func (x *Index) PointsAt(b block.Index, lsn block.LSN, l format.Location) bool {
 	if p, _ := x.Settled.Get(b); p == l.Packed() || x.Recent.LiesAt(b, l.Packed()) != nil {
 		return true
@@ -232,9 +231,8 @@ func (x *Index) Newest(b block.Index) (f Found) {
 	return f
 }
 
-// WrittenBy returns an LSN as of which the newest version of block b, stored at l, is current. That
-// is the version's own LSN if it is above the floor (the oldest readable LSN). The index keeps no
-// LSNs for older versions, so for those it is an upper bound.
+// WrittenBy returns the LSN that wrote the newest version of block b, which is stored at l. For a
+// version at or below the oldest readable LSN the index keeps no LSN, so it returns an upper bound.
 func (x *Index) WrittenBy(b block.Index, l format.Location) block.LSN {
 	if hot := x.Recent.LiesAt(b, l.Packed()); hot != nil {
 		return hot.LSN
@@ -268,13 +266,12 @@ func (x *Index) References(fn func(l format.Location, n int)) {
 	x.Chain.OffPath(func(e chain.Entry[Version]) { e.Value.References(fn) })
 }
 
-// Readable returns the lowest LSN as of which all blocks are consistent.
+// Readable returns the lowest LSN at which the segment can be read consistently.
 func (x *Index) Readable() block.LSN { return x.Hydration.Lowest(x.Chain.Floor()) }
 
 // Spoil invalidates all blocks that were copied from other segments, so that they must be copied again.
 func (x *Index) Spoil() { x.Hydration.Spoil(leafIndex{x}) }
 
-// leafIndex adapts an Index to hydration.Index.
 type leafIndex struct{ x *Index }
 
 func (l leafIndex) Floor() block.LSN { return l.x.Chain.Floor() }

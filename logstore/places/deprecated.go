@@ -32,7 +32,7 @@ type (
 	Wide = blockmap.Wide
 )
 
-// The released constants.
+// Aliases of blockmap's constants, kept because a release exported them from this package.
 const (
 	Data       = blockmap.Data
 	Encrypted  = blockmap.Encrypted
@@ -44,7 +44,7 @@ const (
 	Zero       = blockmap.Zero
 )
 
-// The released functions and variables.
+// Aliases of blockmap's functions, kept because a release exported them from this package.
 var (
 	At     = blockmap.At
 	Of     = blockmap.Of

@@ -40,8 +40,8 @@ type Choice struct {
 	Into   Moves          // how often the open cold file's blocks were moved; 0 matches any
 }
 
-// sameMovesBias groups blocks of similar lifetime. A file whose blocks were moved a different
-// number of times than those in the cleaner's output file must score this many times as high.
+// sameMovesBias keeps blocks of similar lifetime together. The cleaner prefers a file whose blocks
+// were moved as often as those it is now writing, unless another scores this many times as high.
 const sameMovesBias = 1.4
 
 // Of returns the index of the best candidate to clean next, or false if there is none. If may is
@@ -79,8 +79,8 @@ type Room struct {
 	Slack   int // files that the live data would not fill
 }
 
-// The thresholds are fractions of Room.Slack, the files that live data would not fill, not of the
-// whole disk.
+// The thresholds for throttling and cleaning are fractions of Room.Slack (the log files that live
+// data would not fill), not of the whole disk.
 const (
 	slowShare  = 96 // writes are throttled when only 1/slowShare of the slack is free
 	cleanShare = 48 // cleaning starts 1/cleanShare of the slack earlier
@@ -89,8 +89,8 @@ const (
 func (r Room) slowBelow() int  { return r.Reserve + 1 + r.Slack/slowShare }
 func (r Room) cleanBelow() int { return r.slowBelow() + 2 + r.Slack/cleanShare }
 
-// rate returns how many bytes to free for each byte written. It is 0 while there is room, 1 halfway
-// to the throttling threshold, and 2 at that threshold.
+// rate returns how many bytes the cleaner must free per byte that clients write. It is 0 with ample
+// free space, and rises linearly to 2 at the level where clients are throttled.
 func (r Room) rate() float64 {
 	from, to := r.cleanBelow(), r.slowBelow()
 	free := r.Free + r.Coming
@@ -116,7 +116,7 @@ const MostTogether = 16
 // freeing causes file system work that delays clients.
 func (r Room) Together() int { return min(MostTogether, 1+max(0, r.Free-r.Reserve)/3) }
 
-// maxPause is the cleaner's pause between chunks while clients write and space is not urgent.
+// maxPause is the cleaner's pause between chunks of work, while clients write and space is ample.
 const maxPause = 8 * time.Millisecond
 
 // Rest returns how long the cleaner should pause after a chunk. busy says whether clients are

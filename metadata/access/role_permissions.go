@@ -145,7 +145,7 @@ func oneOf(roles []certs.Role) string {
 	return "another"
 }
 
-// claim is the identity that a request claims for its caller.
+// claim is who a request says its caller is. Check compares that with the caller's certificate.
 type claim struct{ kind, id string }
 
 func claims(req any) []claim {
@@ -203,7 +203,8 @@ func GatewayID(who certs.Name, start string) string {
 	return who.ID[:min(len(who.ID), maxGatewayName)] + "-" + start
 }
 
-// Believed reports whether to trust the committed log position that a caller reports (D8). A leader
-// stops if it believes that its own log is behind that position. Users must not be able to cause
-// that, so only the cluster's own processes, and callers without TLS, are trusted.
+// Believed reports whether to trust a caller's report of the highest committed Raft position (D8).
+// A leader whose log ends before that position concludes that it was rolled back, and stops. Users
+// must not be able to cause that, so only the cluster's own processes, and callers without TLS, are
+// trusted.
 func Believed(who certs.Name) bool { return who == (certs.Name{}) || who.Role.Serves() }

@@ -30,8 +30,8 @@ func outdatedGateway(vs metadata.VolumeStatus, backedUp bool) []metadata.Problem
 		"upgrade and restart the gateway: "+strings.TrimSpace(string(v.Gateway)+" "+v.Description)))}
 }
 
-// missingBackups reports how many volumes are missing from a backup store that is otherwise working. All
-// gateways soon report the same number.
+// missingBackups reports the detached volumes that are not in the backup store yet, although the
+// store works. Every gateway counts the same volumes, so it uses only the highest count.
 func missingBackups(all []metadata.BackupTrouble) []metadata.Problem {
 	most, lack := 0, metadata.BackupTrouble{}
 	for _, t := range all {

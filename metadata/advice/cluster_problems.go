@@ -93,9 +93,9 @@ func rebalancing(b metadata.Balance) []metadata.Problem {
 		cmp.Or(b.Why, "no action needed; to stop it early, run: `sextant cluster rebalance --end`")))}
 }
 
-// rebalanceAdvice returns the advice to rebalance, if that is the first thing to try when groups cannot be
-// placed. That is the case if a zone has too few disks with room, but would have enough if all its
-// disks were as full as their mean.
+// rebalanceAdvice suggests a rebalance if that would make room for new groups, and otherwise
+// returns "". It would if a zone has too few disks with free space, but would have enough if its
+// data were spread evenly.
 func rebalanceAdvice(nodes []metadata.Node, q metadata.Quorum) string {
 	type disks struct {
 		full, others   int
@@ -119,7 +119,7 @@ func rebalanceAdvice(nodes []metadata.Node, q metadata.Quorum) string {
 		}
 	}
 	for _, z := range zones {
-		// Rebalancing evens the nodes out to within 10%.
+		// A rebalance leaves disks within 10% of the mean, so the mean must be 10% below the limit.
 		if z.others > 0 && z.others < q.InZone() && z.others+z.full >= q.InZone() && z.used/block.ByteCount(z.upTo) < z.capacity/100/10*9 {
 			return "move copies to the disks that have free space: `sextant cluster rebalance`; or "
 		}
@@ -155,8 +155,8 @@ func placementProblems(st metadata.Status) []metadata.Problem {
 	return all
 }
 
-// placesMore reports whether a volume will need more groups without any action by the operator,
-// because some are not written yet or it grows automatically.
+// placesMore reports whether a volume will need nodes for more protection groups without any action
+// by the operator: some groups have never been written to, or it grows automatically.
 func placesMore(v metadata.Volume) bool {
 	return uint64(v.PGs) < v.Geometry.PGs() || v.Grows()
 }

@@ -85,7 +85,7 @@ func expiry(left time.Duration) string {
 	return "expires within " + block.Counted(int(left/(24*time.Hour))+1, "day")
 }
 
-// noticeNames lists the names of a notice, and counts those that it left out.
+// noticeNames lists the volumes or clients that a gateway's warning names, with "and N more".
 func noticeNames(n metadata.GatewayNotice) string {
 	text := strings.Join(n.Names, ", ")
 	if more := n.Total - len(n.Names); more > 0 {

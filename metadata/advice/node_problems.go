@@ -240,8 +240,8 @@ func downNode(st metadata.Status, n metadata.Node) metadata.Problem {
 
 func removeCommand(id block.NodeID) string { return "`sextant node remove " + string(id) + "`" }
 
-// reduceAdvice returns additional advice for a zone that is down, unless groups have already
-// dropped it.
+// reduceAdvice extends the advice for a zone that is down: it says when groups will stop counting
+// the zone's copies (drop the zone), or that they need them. It returns "" if they have dropped it.
 func reduceAdvice(st metadata.Status, zone block.Zone) string {
 	if slices.ContainsFunc(st.Nodes, func(n metadata.Node) bool { return n.Zone == zone && st.Needed[n.ID] }) {
 		return "; some groups have too few other copies: see the advice for their volumes"
@@ -321,7 +321,7 @@ func damageProblems(st metadata.Status) []metadata.Problem {
 	return all
 }
 
-// forgedBlocks reports the nodes that have returned blocks to gateways that were never written there (E6).
+// forgedBlocks reports the nodes that returned encrypted blocks that failed authentication (E6).
 func forgedBlocks(st metadata.Status) (all []metadata.Problem) {
 	for _, vs := range st.Volumes {
 		for _, counter := range slices.Sorted(maps.Keys(vs.Counters)) {

@@ -23,8 +23,8 @@ func nodesOf(st metadata.Status, ids []block.NodeID) []metadata.Node {
 	return slices.DeleteFunc(slices.Clone(st.Nodes), func(n metadata.Node) bool { return !slices.Contains(ids, n.ID) })
 }
 
-// hasAutoRepair reports whether the cluster supports the commands of automatic repair. It lacks them
-// until an upgrade is finished.
+// hasAutoRepair reports whether the cluster version is high enough for automatic repair and its
+// commands. During an upgrade from an older version, it is not.
 func hasAutoRepair(st metadata.Status) bool {
 	return st.Level >= state.RepairLevel || mutant.On(mutant.AdviceUnchecked)
 }
@@ -64,8 +64,8 @@ func reduceCommand(vs metadata.VolumeStatus) string {
 	return fmt.Sprintf("`sextant pg reduce %s --all --zone %s`", vs.Volume.Name, vs.Remedies.Reduce[0])
 }
 
-// cancelCommand returns the command that cancels a group's change. For a zone change, the command covers
-// all the volume's groups.
+// cancelCommand returns the command that cancels a group's membership change. If the change drops
+// or restores a zone, the command covers all the volume's groups.
 func cancelCommand(vs metadata.VolumeStatus, pg block.PGIndex) string {
 	i := slices.IndexFunc(vs.Changes, func(c metadata.PGChange) bool { return c.PG == pg })
 	switch {

@@ -19,8 +19,8 @@ type loss struct {
 	unavailable, writesBlocked, noSpace, degraded int
 }
 
-// losses counts a volume's open groups that lack copies. The first entry covers the groups with a
-// full quorum set, and the others cover groups that have dropped a zone (R29).
+// losses counts a volume's degraded groups, with one entry per quorum size. The first is for groups
+// that use all their copies. The others are for groups that have dropped a failed zone (R29).
 func losses(vs metadata.VolumeStatus) []loss {
 	configured := vs.Volume.Quorum
 	quorum := make(map[block.PGIndex]metadata.Quorum)
@@ -130,8 +130,8 @@ func reducedProblems(st metadata.Status, vs metadata.VolumeStatus) []metadata.Pr
 	return all
 }
 
-// restoreAdvice returns the next step toward using all copies again, for groups that have dropped a
-// zone. If own is set, the metadata service takes the last step itself (L10).
+// restoreAdvice tells the operator how groups that dropped a failed zone can get its copies back.
+// own is set if the metadata service dropped the zone, and so restores it automatically (L10).
 func restoreAdvice(st metadata.Status, vs metadata.VolumeStatus, zone block.Zone, own bool) string {
 	r, restore := &vs.Remedies, "`sextant pg restore "+vs.Volume.Name+" --all`"
 	then := "; this line then shows how to restore the groups"
@@ -160,10 +160,10 @@ func restoreAdvice(st metadata.Status, vs metadata.VolumeStatus, zone block.Zone
 	return "no action needed: the dropped copies are back, and rejoin once they have free space and have caught up"
 }
 
-// waitingChanges reports membership changes that make no progress because the volume is not open.
-// They resume when the next client connects, or when a repair worker opens the volume. Below
-// state.RepairLevel there are no repair workers, so the problem is marked Aside and does not hold
-// up an upgrade.
+// waitingChanges reports membership changes that make no progress because no gateway has the volume
+// open. They resume when a client connects, or when a segment daemon opens the volume for repair.
+// Daemons do that only from state.RepairLevel on, so in an older cluster the problem is marked
+// harmless, or it would hold up the upgrade.
 func waitingChanges(vs metadata.VolumeStatus, level uint32) []metadata.Problem {
 	v := vs.Volume
 	if v.State != metadata.Closed || v.Deleting || vs.ChangesTotal == 0 {
@@ -191,10 +191,9 @@ func groupsContinue(n int) string {
 	return fmt.Sprintf("%d groups continue", n)
 }
 
-// groupsByLoss counts, for each group, the segments that cannot be reached, those that are
-// reachable but too far behind to acknowledge writes, and those on full disks. A segment that is
-// being replaced and its replacement are in different quorum sets, so only the worse of the two is
-// counted.
+// groupsByLoss counts, for each group, the segments that are unreachable, too far behind to
+// acknowledge writes, or on full disks. A segment and its replacement count as one, the worse of
+// the two, because they are never in the same quorum set.
 func groupsByLoss(vs metadata.VolumeStatus) (lost, behind, full map[block.PGIndex]int) {
 	lost, behind, full = make(map[block.PGIndex]int), make(map[block.PGIndex]int), make(map[block.PGIndex]int)
 	joining := make(map[block.SegmentID]bool)

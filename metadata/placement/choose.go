@@ -27,8 +27,8 @@ func Choose(nodes []metadata.Node, q metadata.Quorum) ([]block.NodeID, error) {
 	if best.cost.silent > MaxSilent(q) {
 		return nil, shortage(nodes, q)
 	}
-	// Nodes that no probe has reached yet may be chosen, as long as the others form a write quorum
-	// (L6).
+	// A node that is not yet known to accept connections may be chosen, as long as the other chosen
+	// nodes form a write quorum (L6).
 	if Doubtful(nodes, best.nodes) > MaxSilent(q) {
 		wary := slices.Clone(nodes)
 		for i := range wary {
@@ -103,7 +103,6 @@ func (z zone) cost(n int) cost {
 	return sum
 }
 
-// byZone groups the nodes that satisfy pass by zone.
 func byZone(nodes []metadata.Node, pass func(metadata.Node) bool) []zone {
 	index := make(map[block.Zone]int)
 	var zones []zone
@@ -167,8 +166,8 @@ func machineOf(n *metadata.Node) machine {
 	return machine{node: n.ID}
 }
 
-// load estimates how full a node is and will be, as a fraction of its capacity. It adds the average
-// size of a segment, for each segment on the node, to the space in use. On an empty cluster this
+// load estimates how full a node will become, as a fraction of its capacity: the space in use, plus
+// an average segment's size for each of its segments, as room to grow. On an empty cluster this
 // ranks nodes by segments per capacity. Later, a node with larger segments than the others counts
 // as fuller. A slow disk (H27) counts as fuller than any disk that is not slow.
 func load(n metadata.Node, mean float64) float64 {

@@ -22,8 +22,8 @@ const (
 	isUnreachable = "is unreachable"
 )
 
-// unusable returns why a node takes no new segments, or "" if it does take them. A node that is
-// only down, unreachable or failed may still be chosen; see eligible.
+// unusable returns why a node should not get new segments, or "" if there is no reason. A node that
+// is merely down, unreachable or failed may still be chosen as a last resort; see eligible.
 func unusable(n metadata.Node) string {
 	switch {
 	case n.State != metadata.NodeActive:
@@ -54,14 +54,13 @@ func eligible(n metadata.Node) bool {
 	return why == "" || why == isDown || why == isFailed || why == isUnreachable
 }
 
-// Silent reports whether a node is not usable (L6). The condition may end when the node restarts,
-// or when its copies are replaced.
+// Silent reports whether a node is down, is unreachable or has a failed disk (L6). The condition
+// may end when the node restarts, or when its copies are replaced.
 func Silent(n metadata.Node) bool { return !n.Usable() }
 
 // active reports whether a node would take copies if it had room.
 func active(n metadata.Node) bool { return n.State == metadata.NodeActive && !n.Outdated }
 
-// shortage returns the error that says what is missing.
 func shortage(nodes []metadata.Node, q metadata.Quorum) error {
 	kind, what, todo := Shortage(nodes, q)
 	return block.Errorf(kind, "%s; %s", what, todo)

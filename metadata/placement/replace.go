@@ -69,7 +69,6 @@ func Replace(nodes []metadata.Node, pg metadata.PGConfig, leaving block.SegmentI
 	return least.id, nil
 }
 
-// place is a machine in a zone.
 type place struct {
 	zone    block.Zone
 	machine machine

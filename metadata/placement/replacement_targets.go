@@ -32,12 +32,12 @@ func NewTakers(nodes []metadata.Node, pass func(*metadata.Node) bool) *Takers {
 	return t
 }
 
-// Where returns the takers that satisfy pass.
+// Where returns a view of t that offers only the nodes that satisfy pass.
 func (t *Takers) Where(pass func(block.NodeID) bool) *Takers {
 	return &Takers{zones: t.zones, at: t.at, pass: pass}
 }
 
-// Remove removes a node from the takers, for when it is already receiving enough copies.
+// Remove stops offering a node as a target, for when it is already receiving enough copies.
 func (t *Takers) Remove(id block.NodeID) {
 	for i := range t.zones {
 		t.zones[i].nodes = slices.DeleteFunc(t.zones[i].nodes, func(c candidate) bool { return c.id == id })
@@ -53,17 +53,17 @@ func (t *Takers) For(pg metadata.PGConfig, leaving block.SegmentID, only block.N
 	return oneOf(apart, shared, draw)
 }
 
-// Elsewhere is like For, for a copy whose zone is permanently lost (H28). It returns a node in any
-// zone that state.MayMeet allows. Copies leave such a zone one at a time, so for a while a group
-// spans four zones.
+// Elsewhere picks a node, as For does, for a copy whose zone is permanently lost (H28). The node
+// may be in any zone that state.MayMeet allows. Copies leave the lost zone one at a time, so for a
+// while a group spans four zones.
 func (t *Takers) Elsewhere(pg metadata.PGConfig, leaving block.SegmentID, draw func(int) int) (block.NodeID, bool) {
 	meets := func(zones []block.Zone, z block.Zone) bool { return state.MayMeet(with(zones, z)) }
 	apart, shared := t.split(pg, leaving, meets, func(block.Zone, block.NodeID) bool { return true })
 	return oneOf(apart, shared, draw)
 }
 
-// oneOf picks a random node from the emptier half of apart, or of shared if apart is empty. See
-// split for the two lists.
+// oneOf picks a random node from the emptier half of apart, the nodes whose machines have no other
+// copy of the group. If there are none, it picks from shared, the remaining candidates.
 func oneOf(apart, shared []block.NodeID, draw func(int) int) (block.NodeID, bool) {
 	if len(apart) == 0 {
 		apart = shared
@@ -85,8 +85,8 @@ func (t *Takers) Beside(pg metadata.PGConfig, well metadata.Segment) []block.Nod
 }
 
 // split returns the nodes that may receive a replacement for the segment leaving. Those in apart
-// are on machines that have no other copy in their zone, and those in shared are the rest. The
-// function joins reports whether a copy may go to a zone, given the zones of the copies that stay.
+// are on machines that have no other copy of the group, and those in shared are the rest. The
+// callback joins reports whether a copy may go to a zone, given the zones of the copies that stay.
 func (t *Takers) split(pg metadata.PGConfig, leaving block.SegmentID,
 	joins func([]block.Zone, block.Zone) bool, may func(block.Zone, block.NodeID) bool,
 ) (apart, shared []block.NodeID) {

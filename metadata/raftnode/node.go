@@ -36,12 +36,12 @@ type Config struct {
 	Bootstrap bool
 	Join      []string
 
-	// Alone makes the member continue without the other members, whose directories are lost. It
-	// takes effect at one start only; to take effect again, the member must first start without it.
+	// Alone restarts Raft with this member as the only one, after the others have lost their data. It
+	// takes effect once; to take effect again, the member must first start without it.
 	Alone bool
-	// AcceptOlder, if not nil, lets the member continue alone from a directory that is empty or
-	// whose log ends before this position. The missing metadata is recovered from all segment
-	// daemons except those in Lost. AcceptOlder has no effect on a newer directory.
+	// AcceptOlder, if not nil, lets the member continue alone although its data directory is empty or
+	// its Raft log ends before this position. It recovers the missing metadata from all segment
+	// daemons except those in Lost. If its log reaches the position, AcceptOlder has no effect.
 	AcceptOlder *metadata.Position
 	Lost        []block.NodeID
 
@@ -117,7 +117,7 @@ func (n *Node) Cluster() block.ClusterID { return n.raft.Cluster() }
 // Error kinds: Unavailable; those of Err.
 func (n *Node) Ready() error { return n.raft.Ready() }
 
-// New reports whether this member started with an empty directory, to join an existing cluster.
+// New reports whether this member is joining an existing cluster with an empty data directory.
 func (n *Node) New() bool { return n.raft.IsNew() }
 
 // AwaitReady waits until Ready returns nil. Error kinds: Unavailable: ctx is done; those of Err.

@@ -57,7 +57,6 @@ type Overview struct {
 	Standing map[string]metadata.Standing
 }
 
-// newOverview computes an Overview from a full status.
 func newOverview(st *metadata.Status) *Overview {
 	o := &Overview{Gateways: st.Gateways, RepairLeft: repairLeft(st), Standing: make(map[string]metadata.Standing, len(st.Volumes))}
 	for _, p := range st.Problems {

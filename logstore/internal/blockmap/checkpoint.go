@@ -28,10 +28,10 @@ type Blocks struct {
 	rest   Location
 }
 
-// Freeze calls fn for each leaf in t, in ascending order, and only once for a run of identical
-// leaves. If a leaf is dirty, or the callback again returns true for it, Freeze makes its blocks
-// copy-on-write, marks them clean, and passes them to fn to be written. The caller must then call
-// Thaw, Keep or Spoil for that leaf.
+// Freeze starts a checkpoint of t. It calls fn for each leaf in ascending order, but only once for
+// a run of identical leaves. fn also gets the blocks to write if the leaf is dirty, or if again
+// asks for its saved copy to be rewritten. Such a leaf becomes clean and copy-on-write, and the
+// caller must later call Thaw, Keep or Spoil for it.
 func (t *Settled) Freeze(again func(Saved) bool, fn func(SavedLeaf, *Blocks)) {
 	t.table.runs(func(no, more int, l *leaf) {
 		s := SavedLeaf{No: no, MaxLSN: l.maxLSN, Saved: l.saved, More: more}
@@ -53,8 +53,8 @@ func (t *Settled) Freeze(again func(Saved) bool, fn func(SavedLeaf, *Blocks)) {
 	})
 }
 
-// frozen returns leaf number no if it still shares its blocks with the snapshot b, and nil
-// otherwise.
+// frozen returns the leaf numbered no if it is unchanged since a checkpoint took the snapshot b of
+// its blocks. Otherwise it returns nil.
 func (t *Settled) frozen(no int, b *Blocks) *leaf {
 	l := t.table.find(no)
 	if b == nil || l == nil || len(l.blocks) == 0 || &l.blocks[0] != &b.blocks[0] {
@@ -77,8 +77,8 @@ func (t *Settled) Keep(no int, at Saved) {
 	}
 }
 
-// Spoil marks a frozen leaf as dirty again, after the checkpoint has failed. b may be nil if the
-// leaf was already thawed.
+// Spoil marks a leaf as dirty again, because the checkpoint that was writing it has failed. b is
+// the leaf's snapshot from Freeze, or nil if Thaw has already released it.
 func (t *Settled) Spoil(no int, b *Blocks) {
 	t.Thaw(no, b)
 	if l := t.table.find(no); l != nil && len(l.blocks) > 0 {
@@ -131,8 +131,8 @@ func (t *Settled) Restore(s SavedLeaf) {
 	}
 }
 
-// Joins extends s by next if next is an identical leaf that directly follows s's run. It reports
-// whether it did.
+// Joins run-length encodes leaves without data: if next is identical to the leaves that s describes
+// and directly follows them, it adds next to s and returns true.
 func (s *SavedLeaf) Joins(next SavedLeaf) bool {
 	if next.No != s.No+s.More+1 || next.MaxLSN != s.MaxLSN || next.Rest != s.Rest || next.Saved != (Saved{}) || s.Saved != (Saved{}) {
 		return false

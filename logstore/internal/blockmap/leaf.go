@@ -81,12 +81,12 @@ func (e *entry) location() Location {
 // block number, including those in the default state.
 type leaf struct {
 	blocks []entry
-	// maxLSN is the LSN of the last change applied to this leaf, including ZERO and TRIM (rules
-	// R18, R21). The leaf reflects all versions up to it. It normally only increases. The exception
-	// is a segment whose leaves were copied from peers as of different LSNs: it reapplies the
-	// records from the lowest of those LSNs, which temporarily makes some blocks older again.
+	// maxLSN is the LSN of the last change applied to this leaf, including ZERO and TRIM (rules R18,
+	// R21). The leaf reflects all writes up to it. It can decrease in one case: a segment that copied
+	// its leaves from peers, each as of a different LSN, reapplies the log from the lowest of those
+	// LSNs, which temporarily makes some blocks older again.
 	maxLSN block.LSN
-	// saved is where a checkpoint stores the leaf, as it was before it became dirty.
+	// saved is where the last checkpoint stored the leaf. That copy is outdated if dirty is set.
 	saved Saved
 	rest  defaultState
 	// frozen is set while a checkpoint is writing blocks, which must then be copied before a
@@ -96,7 +96,7 @@ type leaf struct {
 	dirty bool
 }
 
-// defaultState is the default state of the blocks that are not in a leaf's list: Never or Zero.
+// defaultState is the state of the blocks that a leaf has no entry for: never written, or zeroed.
 type defaultState uint8
 
 func defaultStateOf(k Kind) defaultState {
@@ -111,8 +111,8 @@ func (d defaultState) location() Location { return Of(Kind(d)) }
 // is reports whether e has the default state d.
 func (d defaultState) is(e *entry) bool { return Kind(d) == e.kind() }
 
-// maxListLen is the maximum length of a leaf's list. A dense leaf has more written blocks than
-// this, so it takes at most 24 bytes for each of them.
+// maxListLen is the most blocks that a leaf keeps in a sorted list. Beyond that it switches to an
+// array of all its blocks, which then costs at most 24 bytes per written block.
 const maxListLen = LeafBlocks / 2
 
 // search returns the index of block number n in a leaf, or where it would be inserted.
@@ -132,7 +132,7 @@ func search(blocks []entry, n int) (i int, found bool) {
 	return low, low < len(blocks) && blocks[low].number() == n
 }
 
-// densify expands a list into a dense leaf, with rest for the missing blocks.
+// densify expands a leaf's sparse list to an entry per block. Unlisted blocks get the value rest.
 func densify(some []entry, rest Location) []entry {
 	all := make([]entry, LeafBlocks)
 	for i := range all {

@@ -8,8 +8,8 @@ import (
 // pageLeaves is the number of 2 MiB leaves that a page of the table covers: 128 MiB.
 const pageLeaves = 64
 
-// page covers pageLeaves adjacent leaves, and stores only those that have been written or wiped. If
-// all of them were wiped at once, they are identical, and share a single leaf value.
+// page is a node of the two-level leaf table. Of its pageLeaves adjacent leaves, it stores only
+// those ever changed. If one ZERO or TRIM covered them all, they share a single leaf value.
 type page struct {
 	no      uint
 	present uint64 // one bit per leaf
@@ -49,7 +49,6 @@ func (p *page) find(i uint) *leaf {
 	return &p.leaves[bits.OnesCount64(p.present&(1<<i-1))]
 }
 
-// table maps leaf numbers to leaves.
 type table struct {
 	pages  []page // ascending
 	memory int    // bytes of pages, leaves and blocks
@@ -101,7 +100,6 @@ func (t *table) make(no int) *leaf {
 	return &p.leaves[k]
 }
 
-// makePage returns page number no, creating it if necessary.
 func (t *table) makePage(no uint) *page {
 	if p := t.page(no); p != nil {
 		return p
@@ -113,8 +111,8 @@ func (t *table) makePage(no uint) *page {
 	return &t.pages[i]
 }
 
-// fill sets all leaves of a page to l, which has no blocks. The blocks of the old leaves must
-// already have been subtracted from the counts.
+// fill sets all leaves of a table page to l, which has no blocks. The caller must already have
+// subtracted the old leaves from the counts of data blocks and memory.
 func (t *table) fill(no uint, l leaf) {
 	p := t.makePage(no)
 	t.setLeaves(p, []leaf{l})

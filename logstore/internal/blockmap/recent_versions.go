@@ -16,14 +16,14 @@ type Version struct {
 	Sum   block.Sum
 }
 
-// Recent is the part of a segment's index above the floor (the oldest readable LSN): each block's
-// versions on the chain, and the long zeroed ranges.
+// Recent is the part of a segment's index above the floor (the oldest readable LSN): every version
+// of each block written since then, and the long zeroed ranges.
 //
-// A block's versions form a linked list of nodes, newest first. Versions are added and annulled at
-// the new end, and removed at the old end as the floor rises, each in constant time. Nodes contain
-// no pointers.
+// A block's versions form a linked list of nodes, newest first. Writes are added at the new end,
+// and removed there if a later gateway discards them. Versions leave the old end as the floor
+// rises. Each takes constant time. Nodes contain no pointers.
 //
-// Invariant: each list is in descending LSN order, and wide is in ascending LSN order.
+// Invariant: each list is in descending LSN order, and wide (the ranges) in ascending LSN order.
 type Recent struct {
 	heads heads
 	nodes []node // nodes[0] is unused, so that 0 means no node
@@ -65,7 +65,8 @@ func (r *Recent) below(i uint32, at block.LSN) *Version {
 	return nil
 }
 
-// Near is a view of an aligned group of Neighbours adjacent blocks, valid until the next change.
+// Near gives access to the recent versions of Neighbours adjacent blocks with one hash lookup. It
+// is valid until Recent changes.
 type Near struct {
 	recent *Recent
 	group  *group
@@ -74,7 +75,7 @@ type Near struct {
 // Near returns a view of the group that contains b. Call Any to see whether it has versions.
 func (r *Recent) Near(b block.Index) Near { return Near{r, r.heads.of(b)} }
 
-// Any reports whether any of the blocks has a version.
+// Any reports whether any of the adjacent blocks in n has a version in Recent.
 func (n *Near) Any() bool { return n.group != nil }
 
 // Find is Recent.Find for a block in the group. Any must be true.
@@ -162,9 +163,9 @@ func (r *Recent) release(i uint32) {
 	}
 }
 
-// Warm returns the index leaves of a block range that r may affect: leaves with a version in r at
-// any LSN, or that overlap a zeroed range at or below the LSN at. The caller can handle each of the
-// other leaves as a whole.
+// Warm returns the index leaves (2 MiB each) in a block range that have recent changes: a block
+// version in r at any LSN, or a zeroed range at or below the LSN at. The caller must look at those
+// block by block, and can handle every other leaf as a whole.
 func (r *Recent) Warm(at block.LSN, first block.Index, n block.Count) map[block.Index]bool {
 	warm := make(map[block.Index]bool)
 	end := uint64(first) + uint64(n)
@@ -229,7 +230,7 @@ func WideAt(ws []Wide, b block.Index) *Wide {
 	return nil
 }
 
-// Overlapping appends to dst the ranges at or below at that overlap [first, first+n).
+// Overlapping appends to dst the zeroed ranges, up to the LSN at, that overlap [first, first+n).
 func (r *Recent) Overlapping(dst []Wide, at block.LSN, first block.Index, n block.Count) []Wide {
 	end := uint64(first) + uint64(n)
 	for i := range r.wide {

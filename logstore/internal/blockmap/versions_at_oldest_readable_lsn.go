@@ -15,8 +15,8 @@ type Settled struct {
 	table table
 	data  int // blocks of data
 	dirty int // leaves that the next checkpoint has to write
-	// Since is the LSN from which the leaves' LSNs are exact. ZEROs and TRIMs below it may have
-	// been discarded, so any leaf may have changed up to Since.
+	// Since is the LSN from which each leaf's last change is known. Earlier ZERO and TRIM records may
+	// be gone from the log, so any leaf may have changed as late as Since.
 	Since block.LSN
 	// Gone, if not nil, is called for each data block that is replaced or wiped.
 	Gone func(Location)
@@ -92,8 +92,7 @@ func (r *Reader) Next() (Location, block.Sum) {
 	return r.rest, 0
 }
 
-// Uniform returns the state of the blocks in b's leaf, and whether they all have that state and no
-// data.
+// Uniform reports whether the 2 MiB leaf that contains b is all zeroed or all unwritten, and which.
 func (t *Settled) Uniform(b block.Index) (Kind, bool) {
 	l := t.table.find(int(b / LeafBlocks))
 	if l == nil {
@@ -251,7 +250,6 @@ func (t *Settled) wipePart(l *leaf, from, n int, as defaultState) {
 	t.shrink(l)
 }
 
-// shrink shrinks the memory of a leaf that has few blocks left.
 func (t *Settled) shrink(l *leaf) {
 	n := len(l.blocks)
 	if n == LeafBlocks {
