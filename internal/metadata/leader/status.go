@@ -175,7 +175,7 @@ func (ld *Leader) findBlockedGroups(vs *metadata.VolumeStatus, marks *state.Mark
 
 // reducible reports whether it would help a volume to drop a failed zone from its groups' quorum
 // sets. That is so if some groups with copies in the zone have not dropped it yet, and each of them
-// could drop it and then write. marks holds two sets of nodes: the zone's nodes, and all unusable
+// could drop it and then write. marks holds two sets of nodes: the zone's nodes, and the other unusable
 // nodes.
 func (ld *Leader) reducible(v *metadata.Volume, marks *state.Marks) bool {
 	if on, _ := ld.countMarkedNodes(v.ID, marks); on == 0 {
