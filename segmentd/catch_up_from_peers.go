@@ -45,7 +45,7 @@ type puller struct {
 
 type event struct {
 	in pull.Input
-	// peers is set for a Found input.
+	// peers is the answer to a lookup of the segment's peers. It is set if in.Kind is pull.Found.
 	peers []wireclient.Peer
 }
 
@@ -54,7 +54,7 @@ type pullProgress struct {
 	began   time.Time
 	records atomic.Uint64 // payload bytes received in records
 	copied  atomic.Uint64 // payload bytes received as copied blocks (leaves)
-	// total and left count the index leaves (2 MiB each) to copy in the current round.
+	// total counts the 2 MiB block ranges in the current copy pass, and left those not yet on disk.
 	total, left atomic.Int64
 }
 
@@ -77,9 +77,9 @@ func (f *pullProgress) report(now time.Time) (r PullReport) {
 	return r
 }
 
-// pull starts catching a segment up to upTo from its peers, unless it is already doing so. donor is
-// a peer that, according to the gateway, has everything up to upTo, and notify reports progress to
-// that gateway. Both are nil if there is no gateway.
+// pull starts fetching a segment's missing records up to upTo from its peers, unless that is under
+// way. A gateway that asks for this passes donor, a peer that has those records, and notify, which
+// reports progress to the gateway. Otherwise both are nil.
 func (x *peerTraffic) pull(h *replica, upTo block.LSN, donor *wireclient.Peer, notify func()) {
 	if !h.catchingUp.CompareAndSwap(false, true) {
 		return
@@ -167,7 +167,7 @@ func (p *puller) addPeers(peers []wireclient.Peer) {
 	}
 }
 
-// updateProgress updates the leaf counts, and reports to the writer every progressEvery.
+// updateProgress records how much is left to copy, and notifies the gateway every progressEvery.
 func (p *puller) updateProgress() {
 	total, left := p.m.Leaves()
 	if f := p.h.progress.Load(); f != nil {
@@ -180,7 +180,7 @@ func (p *puller) updateProgress() {
 	}
 }
 
-// size returns the total size of the blocks to copy from peers in the current round.
+// size returns the total bytes of the block ranges that are being copied from peers, or 0.
 func (p *puller) size() block.ByteCount {
 	f := p.h.progress.Load()
 	if f == nil {
@@ -204,7 +204,7 @@ func (p *puller) step(in pull.Input) {
 	}
 }
 
-// call runs a slow function in a new goroutine, and sends its result to the machine.
+// call runs f in a new goroutine, and passes its result to the catch-up state machine.
 func (p *puller) call(f func() event) {
 	p.tasks.Go(func() { p.send(f()) })
 }
@@ -288,7 +288,7 @@ type pendingWrite struct {
 	bufs    []*slab.Buffer // in use until the write completes; entries may be nil
 	records block.ByteCount
 	copied  block.ByteCount
-	// then returns the machine's input for when the data is durable. It may be nil.
+	// then, if not nil, returns the input that tells the pull.Machine that the data is durable.
 	then func() pull.Input
 }
 

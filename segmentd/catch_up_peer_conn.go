@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// pageBytes is the largest reply from a peer. Each request for records is throttled as this
-	// much.
+	// pageBytes is the maximum size of a peer's reply. The rate limiter charges each request for
+	// records this many bytes.
 	pageBytes = block.ByteCount(wire.MaxPayload)
 	// pipelineDepth is the number of requests in flight to one peer.
 	pipelineDepth = 2
-	// leafPart is the number of blocks that one request copies, out of a leaf of 512. The peer
-	// reads and sends them in one step, during which its own writes wait.
+	// leafPart is how many blocks of a leaf (512 blocks) one request copies. It is small because the
+	// peer's own writes wait while the peer reads and sends the blocks.
 	leafPart = block.Count(64)
 )
 
@@ -37,7 +37,7 @@ func (p *puller) addSource(peer wireclient.Peer) {
 	p.tasks.Go(src.run)
 }
 
-// request queues a request. The machine never has more outstanding than the channel holds.
+// request queues e for the peer. It never blocks: the channel fits all outstanding requests.
 func (src *source) request(e pull.Effect) { src.requests <- e }
 
 // run sends requests and receives replies until the pull ends. After an error the peer is
@@ -207,7 +207,7 @@ func (src *source) receivePage() error {
 // enqueuePage logs a peer's records, unless a newer gateway has since fenced the segment.
 func (p *puller) enqueuePage(in pull.Input, recs []logstore.Record, buf *slab.Buffer) error {
 	h := p.h
-	// Check the promise and enqueue under the same lock, so that no fence comes in between (T4).
+	// Check the epoch and enqueue under one lock, so that no new gateway can fence in between (T4).
 	h.mu.Lock()
 	if !h.mu.core.Takes(p.ident.Epoch) {
 		h.mu.Unlock()
@@ -289,7 +289,7 @@ func (src *source) receivePart(first block.Index, sv *pendingWrite) (cut block.L
 
 var logKinds = [...]logstore.RunKind{wire.RunHole: logstore.RunHole, wire.RunZero: logstore.RunZero, wire.RunData: logstore.RunData}
 
-// copyRuns converts the block ranges that a peer sent to the log's format. n counts their blocks.
+// copyRuns converts the block ranges in a peer's reply m to log entries. n is their block count.
 func copyRuns(m *wire.Leaf, first block.Index, payload []byte) (runs []logstore.CopyRun, n block.Count) {
 	sums, seals := m.Sums, m.Seals
 	for _, r := range m.Runs {

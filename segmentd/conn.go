@@ -185,8 +185,8 @@ func (c *conn) handle(h wire.Header, meta []byte) error {
 	return block.Errorf(block.Invalid, "a segment daemon does not accept %v frames", h.Type)
 }
 
-// endRound completes the current batch of messages (a round). It waits for the disk itself if the
-// batch is small and no earlier one is in progress. Otherwise another goroutine waits.
+// endRound replies to the batch of messages received so far, once it is durable. For a large batch,
+// or behind an unfinished one, another goroutine waits for the disk so that receiving can go on.
 func (c *conn) endRound() {
 	c.finishReads()
 	if c.round.empty() {
@@ -247,8 +247,8 @@ func (c *conn) refuseNotFound(tag wire.Tag, id *wire.Identity) {
 	c.refuse(tag, block.Errorf(block.NotFound, "segment %v is not on node %s", id.Segment, c.s.id.Node))
 }
 
-// admit returns the segment that a message addresses, if rule accepts the message. Otherwise it
-// sends a refusal and returns nil. admit itself does not modify the segment.
+// admit returns the segment that id addresses, if the check in rule accepts the message. Otherwise
+// it sends a refusal and returns nil. admit itself does not modify the segment.
 func (c *conn) admit(tag wire.Tag, id *wire.Identity, rule func(*segment.Core, *wire.Identity) *wire.Refuse) *replica {
 	rep, ok := c.s.segments.find(id.Segment)
 	if !ok {

@@ -172,7 +172,7 @@ func (d *disk) stats() logstore.Stats {
 	return d.store.Stats()
 }
 
-// lostRecords reports whether parts of the log are missing, which may have held a whole segment.
+// lostRecords reports whether the log has lost records, and so perhaps all trace of a segment.
 func (d *disk) lostRecords() bool {
 	return slices.ContainsFunc(d.store.Damage(), func(found logstore.Damage) bool {
 		return found.Kind != logstore.DamagePayload && found.Kind != logstore.DamageUnreadable && found.Kind != logstore.DamageHeader
@@ -246,9 +246,9 @@ const (
 	// though its live data is below the threshold. Garbage collection may just be behind, and
 	// writes should then wait for it (B5), not fail.
 	shortageGrace = 3 * time.Second
-	// freeSpaceDivisor sets when a space shortage is over: once 1/freeSpaceDivisor of the capacity
-	// is free. The shortage is also over once one log file is free for client writes, because
-	// garbage collection frees no more than that while there are no writes.
+	// A disk that ran out of space counts as having room again once 1/freeSpaceDivisor of its capacity
+	// is free. One free log file for client writes is also enough, because garbage collection frees no
+	// more than that while there are no writes.
 	freeSpaceDivisor = 64
 )
 

@@ -22,8 +22,8 @@ const FolderFormat = 1
 
 const identityFile = "identity.json"
 
-// lostDiskAdvice is the advice for a directory that can no longer be used. Following it is harmless even if
-// the operator has the wrong directory.
+// lostDiskAdvice ends the error messages about an unusable data directory. It deletes nothing, so
+// it is harmless even if the operator merely named the wrong directory.
 const lostDiskAdvice = "keep the directory, and treat the disk as lost: start a daemon on an empty directory with a new node id, " +
 	"then replace this node's copies (sextant pg replace)"
 
@@ -39,14 +39,14 @@ type Identity struct {
 
 	ClusterText string `json:"cluster"` // empty until the first registration
 	DiskText    string `json:"disk"`
-	// Start identifies this start of the daemon. Former lists the earlier starts, one of which may
-	// be the last start that the metadata service admitted. If a directory was copied, only the
-	// copy that ran last has that start's id, which exposes the other copy as stale.
+	// Start is a random id for this run of the daemon, and Former holds those of earlier runs. The
+	// metadata service remembers the last one that it admitted. A directory that lacks that id is an
+	// outdated copy, and is treated as stale.
 	Start      StartID   `json:"-"`
 	Former     []StartID `json:"-"`
 	StartTexts []string  `json:"starts,omitempty"` // Former, then Start
-	// Seen is the metadata service's last known Raft position (metadataPosition). Old releases omit
-	// it.
+	// Seen is the metadata service's Raft term and index, as last heard. It exposes a metadata member
+	// that was rolled back (D8). Old releases omit it.
 	Seen string `json:"seen,omitempty"`
 }
 
@@ -69,7 +69,7 @@ func openDataDir(fsys vfs.FS, dir string, node block.NodeID, zone block.Zone) (I
 		id.Former = loadStarts(fsys, dir)
 	}
 	if node != "" && id.Cluster.IsZero() && (node != id.Node || zone != id.Zone) {
-		// The directory never registered, perhaps because another disk had its name.
+		// The disk never joined a cluster, perhaps because its node name was taken, so it can be renamed.
 		return id.renamed(fsys, dir, node, zone)
 	}
 	switch {
@@ -177,9 +177,9 @@ type StartID [16]byte
 // maxFormerStarts bounds Identity.Former.
 const maxFormerStarts = 100
 
-// startsFile duplicates the start ids in identity.json, which releases before cluster version 5
-// drop. Without the ids, the next start would appear to come from a clone of the directory (D2), so
-// a downgrade of all machines would mark every segment in the cluster as stale.
+// startsFile holds a second copy of the ids of the daemon's runs, because releases before cluster
+// version 5 drop them from identity.json. A directory without them looks like an outdated clone
+// (D2), so a downgrade of all machines would mark every segment in the cluster as stale.
 const startsFile = "identity.starts"
 
 // beginStart increments the boot number and picks a new start id. The identity must be saved before

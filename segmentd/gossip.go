@@ -20,24 +20,24 @@ import (
 // Gossip (R20): each segment periodically asks one of its peers, in rotation, how far the peer's
 // log reaches, and fetches what it lacks, with or without a gateway. A round costs one connection
 // to each peer daemon, and 68 bytes per segment. After a restart, a segment asks all its peers
-// every second, and does not count as complete until it has what they have (replica.compared).
+// every second, and does not count as complete until it has caught up with them.
 const (
 	gossipStartDelay = time.Second // delay of the first round
 	gossipEvery      = 10 * time.Second
-	// compareEvery is the gossip interval while some segments are not yet known to have what their
-	// peers have. It applies for at most compareRounds rounds.
+	// compareEvery is the shorter gossip interval after a restart. It applies until all segments are
+	// known to have caught up with their peers, for at most compareRounds gossip rounds.
 	compareEvery  = time.Second
 	compareRounds = 60
 	// gossipConcurrency limits how many daemons are queried concurrently.
 	gossipConcurrency = 16
-	// gossipLookups limits the peer lookups at the metadata service in one round. compareLookups is
-	// the limit during the first compareRounds rounds.
+	// gossipLookups limits how often one gossip round asks the metadata service for peer addresses.
+	// compareLookups is the higher limit for the first compareRounds rounds after a start.
 	gossipLookups  = 64
 	compareLookups = 512
 )
 
-// gossiper holds the gossip state, which the goroutine that calls run owns. The caches map does not
-// change while daemons are being queried.
+// gossiper periodically compares each segment's log with its peers'. The goroutine that calls run
+// owns it. The goroutines that query daemons may read caches, which does not change meanwhile.
 type gossiper struct {
 	s      *Server
 	round  int
@@ -167,7 +167,7 @@ func (g *gossiper) compareAll(nodes map[peerNode][]positionQuery) {
 	for _, all := range nodes {
 		for _, q := range all {
 			if q.position == nil {
-				// The peer may also have restarted, and registered a new address.
+				// No answer. If this daemon just restarted, the peer may have too, on a new address.
 				g.caches[q.h.log.ID()].stale = !q.h.compared.Load()
 				continue
 			}
@@ -194,7 +194,7 @@ func (g *gossiper) compareAll(nodes map[peerNode][]positionQuery) {
 // usable reports whether a peer exists, is undamaged, and is not itself still being rebuilt.
 func usable(s *wire.Stand) bool { return s.Here && !s.Damaged && !s.Hydrating }
 
-// furtherAhead reports whether a is further ahead than b: by epoch, then usability, then SCL.
+// furtherAhead orders two peers: by epoch, then healthy before unhealthy, then by log position.
 func furtherAhead(a, b *wire.Stand) bool {
 	switch {
 	case a.Epoch != b.Epoch:

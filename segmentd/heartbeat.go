@@ -126,9 +126,9 @@ func (r *reporter) sendHeartbeat() {
 	}
 }
 
-// stop shuts the daemon down after the metadata service has refused it. A restart may fix the
-// cause, and if it does not, registration reports the cause again. stop therefore always reports
-// Unavailable, whatever the error kind of why.
+// stop shuts the daemon down because the metadata service has refused it with the error why. The
+// exit error is always Unavailable (retryable): a restart may fix the cause, and otherwise the next
+// registration reports the cause again.
 func (r *reporter) stop(why error) {
 	s := r.s
 	s.log.Error("stopping: the metadata service refuses this process", "err", why)
@@ -145,7 +145,7 @@ func (r *reporter) applySettings(orders *Orders) {
 	}
 }
 
-// reportShutdown reports a clean shutdown, so that the next start is admitted at once (D4).
+// reportShutdown tells the metadata service of a clean exit, so a restart need not wait (D4).
 func (r *reporter) reportShutdown() {
 	s := r.s
 	if !r.connected.Load() {
@@ -266,8 +266,8 @@ type usageTracker struct {
 	next   time.Time
 }
 
-// changes returns the volume usage to report now. all reports whether the list covers all volumes,
-// rather than only the changes.
+// changes returns the per-volume disk usage for the next heartbeat. all is true if the list covers
+// every volume, and false if it has only those whose usage has changed.
 func (u *usageTracker) changes(now time.Time, replicas func() []*replica) (changes []VolumeUse, all bool) {
 	if u.latest = u.known; u.known != nil && now.Before(u.next) {
 		return nil, false
@@ -298,8 +298,8 @@ func (u *usageTracker) changes(now time.Time, replicas func() []*replica) (chang
 	return changes, u.known == nil
 }
 
-// acknowledge records that the metadata service has received the report. If the leader wants a full
-// report, the next call to changes returns one.
+// acknowledge records that the metadata service has received the last usage report. If wantsAll is
+// set, the next report lists all volumes rather than only those that changed.
 func (u *usageTracker) acknowledge(wantsAll bool) {
 	if u.known = u.latest; wantsAll {
 		u.known = nil

@@ -31,9 +31,9 @@ type Registry interface {
 	// Card returns the copy of a group's metadata that its segments store, for disaster recovery.
 	// Error kinds: NotFound, Unavailable.
 	Card(ctx context.Context, v block.VolumeID, pg block.PGIndex) (segment.Card, error)
-	// Whole returns card with a flag which says that the volume has all its data, even if it was
-	// created from a backup. marked reports whether card already had the flag. An invalid card
-	// yields an empty one.
+	// Whole returns card, a segment's copy of its volume's metadata, with a flag set that says that
+	// the volume no longer reads from the backup that it was created from. marked reports whether the
+	// flag was already set. An invalid card yields an empty one.
 	Whole(card segment.Card) (whole segment.Card, marked bool)
 	// Peers returns the copies of a group, including this daemon's own. Error kinds: NotFound,
 	// Unavailable.
@@ -86,8 +86,8 @@ type Report struct {
 	Unmended     int // damaged locations not yet repaired
 	Scrub        ScrubState
 	Mended       int // blocks repaired since the start
-	// Comparing counts the segments that have not yet confirmed, since the daemon started, that
-	// they have everything that their peers have.
+	// Comparing counts the segments that, since the daemon started, have not yet verified that they
+	// are as up to date as their peers.
 	Comparing int
 	// Segments lists the segments that are not fully healthy.
 	Segments []SegmentReport
@@ -97,8 +97,8 @@ type Report struct {
 	Dropped []SegmentRef
 	// Failed is the reason why the disk failed, or empty.
 	Failed string
-	// Whole lists the volumes from Orders.Whole whose descriptors now all record that the volume
-	// has all its data.
+	// Whole confirms Orders.Whole. It lists the restored volumes whose segments here have all recorded
+	// that the volume no longer needs its source backup.
 	Whole  []block.VolumeID
 	Length block.LogLength              // of the log; 0 if it cannot be opened
 	Copies func() ([]ListedCopy, error) // as in Registration; nil if Goodbye is set
@@ -118,8 +118,8 @@ type (
 	VolumeUse = metadata.VolumeUse
 	// SegmentRef identifies a segment, with its volume and group.
 	SegmentRef = metadata.SegmentRef
-	// Trusted is a stale or damaged segment that an operator has declared complete, provided that
-	// its log has reached SCL.
+	// Trusted is a stale or damaged segment that an operator has declared complete. That takes effect
+	// once the segment has every record up to the LSN in the SCL field.
 	Trusted = metadata.TrustedSegment
 )
 
@@ -164,19 +164,19 @@ type PullReport struct {
 type Orders struct {
 	Drop  []SegmentRef
 	Scrub bool // start a scrub now
-	// Length is the greatest log length that this run of the daemon has reported to the service. A
-	// shorter log reveals a rollback.
+	// Length is the greatest log length that this run of the daemon has reported. If the daemon's log
+	// is now shorter, its disk was rolled back.
 	Length block.LogLength
 	// WentBack is set if a gateway has found that this run of the daemon lacks records that were
 	// acknowledged, so its disk was rolled back.
 	WentBack bool
-	// Grown lists the volumes whose descriptors are out of date, because their name, size, access
-	// list or keys have changed.
+	// Grown lists the volumes whose name, size, access list or keys have changed. The daemon must
+	// refresh the copy of that metadata that it stores for disaster recovery.
 	Grown []block.VolumeID
 	// Whole lists the volumes that have finished copying their data from a backup. The daemon must
-	// record that in their segment descriptors.
+	// record that in the copy of the volume's metadata that each segment stores.
 	Whole []block.VolumeID
-	// Seen is the log position of the metadata service, for Identity.Seen.
+	// Seen is the metadata service's Raft term and index, which the daemon saves in Identity.Seen.
 	Seen string
 	// Trust lists the stale or damaged segments that an operator has declared complete.
 	Trust []Trusted
@@ -200,7 +200,7 @@ const (
 	callTimeout    = 5 * time.Second
 	// registerWarnEvery is the interval between warnings that the daemon cannot register.
 	registerWarnEvery = 10 * time.Second
-	// shutdownReportTimeout limits the report of a clean shutdown. If the report is lost, the next start
-	// waits 3 s.
+	// shutdownReportTimeout limits the call that tells the metadata service of a clean shutdown. If
+	// the call fails, the service makes the daemon's next start wait 3 s.
 	shutdownReportTimeout = 500 * time.Millisecond
 )

@@ -33,8 +33,8 @@ func (w *prober) takeResults() (found []Reached) {
 	return found
 }
 
-// begin registers a probe of p, and reports whether it may start. It may if p is not already being
-// probed, and the result will fit in the next heartbeat.
+// begin records that daemon p is being probed. It returns false instead if a probe of p is already
+// running, or if the next heartbeat has no room for another result.
 func (w *prober) begin(p wireclient.Peer) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

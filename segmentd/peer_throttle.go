@@ -20,24 +20,23 @@ const (
 	// idleRate is the limit without gateway load, and maxLoadedRate the highest limit with it.
 	idleRate      = 2 * block.GiB
 	maxLoadedRate = 256 * block.MiB
-	// leafYield is how much the rate of bulk block copying drops for each byte that gateways read
-	// or write. It is large enough to give gateways priority. Otherwise a gateway that is slowed
-	// down by repair traffic would look like a light load. recordYield is the same factor for
-	// fetching records. It is smaller, because a group is one copy short while a segment lags, but
-	// not while a segment is being replaced.
+	// Repair traffic yields to clients. For each byte per second that gateways read or write, the rate
+	// limit for copying blocks drops by leafYield. The factor is large because a gateway that repair
+	// traffic slows down would otherwise look like a light load. recordYield is the factor for
+	// fetching records. It is smaller because that is more urgent: a group is one copy short while a
+	// segment lags, but not while a segment is being replaced.
 	//
 	// minReceiveRate and minSendRate are the minimum rates. They are raised if necessary to copy a
-	// whole segment within hydrateWithin. The copy must be that fast because writes made meanwhile
-	// are fetched afterward as records, and log files are kept for 5 minutes if space allows.
+	// whole segment within hydrateWithin. The writes made during the copy must then be fetched from a
+	// peer's log, which keeps them for only 5 minutes, if space allows.
 	leafYield      = 64
 	recordYield    = 16
 	minReceiveRate = 16 * block.MiB
 	minSendRate    = 2 * block.MiB
 	hydrateWithin  = 4 * 60 // seconds
-	// catchUpPercent is the minimum rate for fetching records, as a percentage of the gateways'
-	// write rate. If it were too low, a lagging segment would never catch up. Two copies of a busy
-	// group may lag and fetch from the same peer, so this gives each of them 150% of the write
-	// rate.
+	// catchUpPercent is the minimum rate for fetching records, as a percentage of the gateways' load.
+	// A lagging segment catches up only if it fetches faster than the gateway writes. Two lagging
+	// copies may fetch from the same peer, and then get 150% each.
 	catchUpPercent = 300
 	// The token bucket holds 1/burstDivisor seconds of tokens, but at least minBurst, which is what
 	// a peer sends in one reply.
@@ -59,9 +58,9 @@ const (
 	trafficClasses
 )
 
-// rateFor returns the rate limit for traffic of class t while gateways read and write load bytes
-// per second. The result is between minRate and maxRate, except that records always keep up with the
-// gateways.
+// rateFor returns the rate limit for peer traffic of class t while gateways read and write load
+// bytes per second. It lies between minRate and maxRate, except that the limit for fetching records
+// may exceed maxRate, so that a lagging copy can outpace new writes.
 func rateFor(t traffic, load, minRate, maxRate block.ByteCount) block.ByteCount {
 	rate, yield := idleRate, block.ByteCount(leafYield)
 	if t == recordTraffic {
@@ -105,9 +104,9 @@ func minSendRateFor(size block.ByteCount) block.ByteCount {
 // segments. The higher the gateway load, the slower it refills.
 type throttle struct {
 	clock clock.Clock
-	// served returns the total bytes that gateways have read and written here.
+	// served returns the total bytes that gateways have read from and written to this daemon.
 	served func() block.ByteCount
-	// limit is the cluster's setting in bytes per second, or 0 if it is not yet known.
+	// limit is the cluster's repair rate setting in bytes per second, or 0 if it is not yet known.
 	limit atomic.Uint64
 
 	mu struct {

@@ -71,7 +71,7 @@ func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// readVersion reads the version of a block that a peer needs for a repair (L8).
+// readVersion reads one block for a peer that is repairing it, in the version that m names (L8).
 func readVersion(log *logstore.Segment, m *wire.Read, dst *logstore.ReadResult) error {
 	if m.Count != 1 {
 		return block.Errorf(block.Invalid, "a repair reads one block at a time, not %d", m.Count)
@@ -100,11 +100,11 @@ func (c *conn) handleMap(h wire.Header, meta []byte) error {
 }
 
 const (
-	// diskReadBytes limits the bytes that batches and background reads have in flight, across all
-	// connections. It thereby also limits the number of their goroutines.
+	// diskReadBytes limits the bytes of batched and asynchronous disk reads in flight, across all
+	// connections. That also limits the number of goroutines that wait for those reads.
 	diskReadBytes = 64 * block.MiB
-	// slowDisk is the read latency above which a batch or a long read gets its own goroutine even if
-	// there is no other work, so that it does not delay the next request.
+	// slowDisk is the mean read latency above which a connection always waits for the disk in a
+	// separate goroutine, so that its next request is not delayed.
 	slowDisk = 300 * time.Microsecond
 )
 
@@ -125,7 +125,7 @@ func (d *diskReads) enter(n block.Count) bool {
 
 func (d *diskReads) leave(n block.Count) { d.blocks.Add(-int64(n)) }
 
-// busy reports whether any batch or background read is in progress.
+// busy reports whether any read that enter admitted is still waiting for the disk.
 func (d *diskReads) busy() bool { return d.blocks.Load() > 0 }
 
 func (d *diskReads) slow() bool { return d.mean.Load() > int64(slowDisk) }
@@ -230,19 +230,19 @@ func (o *readOp) setData(runs []logstore.Run, sums []block.Sum, seals []block.Ci
 	o.data.Runs = out
 }
 
-// longWait is the disk wait after which a batch's finished replies are sent ahead of the rest
-// (R32).
+// longWait is how long one read of a batch may wait for the disk before the replies so far are
+// sent, without waiting for the rest of the batch (R32).
 const longWait = time.Millisecond
 
-// readBatch holds the short reads of one round that missed the page cache. They wait for the disk
-// together (R32). One goroutine owns it at a time.
+// readBatch holds the short reads that arrived together on a connection and missed the page cache.
+// They wait for the disk together (R32). One goroutine owns the batch at a time.
 type readBatch struct {
 	ops    []*readOp
 	blocks block.Count // of all ops
 }
 
-// add adds a read that TryReadAt has begun. All reads but the first are finished only after others,
-// so the disk is asked for their blocks now.
+// add adds a read of n blocks that missed the page cache. The reads are completed in order, so all
+// but the first are prefetched now, which lets the disk work on them in parallel.
 func (b *readBatch) add(o *readOp, n block.Count) {
 	if len(b.ops) > 0 {
 		o.res.Prefetch()
@@ -255,7 +255,7 @@ func (b *readBatch) finish(c *conn) {
 	if len(b.ops) == 0 {
 		return
 	}
-	// The waits overlap, so most are short on any disk. Only the longest shows its latency.
+	// The reads overlap, so most waits are short on any disk. The longest shows the disk's latency.
 	var longest time.Duration
 	for _, o := range b.ops {
 		waited := o.finish()
@@ -268,9 +268,9 @@ func (b *readBatch) finish(c *conn) {
 	b.ops, b.blocks = b.ops[:0], 0
 }
 
-// finishReads sends the replies that came from memory, and then completes the round's batch of
-// reads. If the disk is slow, another goroutine waits for it, so that the connection can receive
-// more requests. The caller must flush afterward.
+// finishReads sends the replies to reads that hit the page cache, and then completes the batch of
+// reads that missed it. If the disk is slow, another goroutine waits for it, so that the connection
+// can receive more requests. The caller must flush afterward.
 func (c *conn) finishReads() {
 	if len(c.reads.ops) == 0 {
 		return

@@ -28,8 +28,8 @@ func (o *Older) Error() string {
 // Unwrap returns the error kind, for errors.Is.
 func (o *Older) Unwrap() error { return block.Stale }
 
-// markStale marks all segments as stale, and then saves the new boot number. After a crash in between,
-// the directory is still stale, and the metadata service reports that again.
+// markStale handles a rolled-back directory: it marks all segments stale, and then saves the boot
+// number from o. After a crash in between, the metadata service detects the rollback again.
 func (r *reporter) markStale(o *Older) error {
 	s := r.s
 	s.log.Warn("this data directory is stale (older than its last known state); its copies do not count until they have caught up; no action is needed",
@@ -75,9 +75,9 @@ func (r *reporter) checkRollback(o *Orders) error {
 	return nil
 }
 
-// trust clears the stale or damaged state of segments that an operator has declared complete,
-// provided that they have reached the SCL of the best copy. The others first catch up from that
-// copy, and a later heartbeat reply lists them again.
+// trust clears the stale or damaged state of segments that an operator has declared complete. It
+// skips a segment whose log is still behind the best copy's. That segment first catches up, and a
+// later heartbeat reply lists it again.
 func (g *segments) trust(all []Trusted) {
 	for _, t := range all {
 		h, ok := g.find(t.Segment)
@@ -122,9 +122,9 @@ func (r *epochRecovery) run() {
 	}
 }
 
-// Retry intervals for fetching a volume's epoch. missingVolumeRetry applies to a volume that does not exist,
-// in case the metadata service recovers it. It is long because a stale directory can hold segments
-// of deleted volumes.
+// Retry intervals for fetching a volume's epoch. A volume that the metadata service does not know
+// is retried too, in case its metadata is recovered. missingVolumeRetry is long because such a
+// volume was more likely deleted, and its segments came back with a rolled-back directory.
 const (
 	epochRetry         = time.Second
 	missingVolumeRetry = time.Minute

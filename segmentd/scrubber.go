@@ -24,7 +24,7 @@ const (
 	// day. requestedScrubRate is the rate of a pass that an operator requested.
 	minScrubRate       = 1 * block.MiB
 	requestedScrubRate = 64 * block.MiB
-	// While the disk is busy, a step waits for busyDiskDelay, up to maxBusyDiskDelays times.
+	// The scrubber yields to a busy disk for busyDiskDelay, up to maxBusyDiskDelays times per read.
 	busyDiskDelay     = 20 * time.Millisecond
 	maxBusyDiskDelays = 25
 	// scrubPoll is the interval between checks whether a pass is due. repairRetry is the interval
@@ -70,7 +70,7 @@ func (s *ScrubState) due(now time.Time, every time.Duration) bool {
 	return !s.Running && (s.Began.IsZero() || !now.Before(s.Began.Add(every)))
 }
 
-// begin starts a pass that ends with file last.
+// begin starts a scrub of the log files numbered up to last. hasty selects the faster rate.
 func (s *ScrubState) begin(now time.Time, last uint32, hasty bool) {
 	s.Running, s.Hasty, s.At, s.Last, s.Done, s.Began = true, hasty, logstore.ScrubAt{}, last, 0, now.Round(0).UTC()
 }
@@ -296,8 +296,8 @@ func (c *scrubber) repair() {
 	}
 }
 
-// repairBatchFor returns the batch of bad blocks to try in the given round. The batches rotate, because some
-// blocks may not be available from any peer.
+// repairBatchFor returns the damaged blocks to repair in the given attempt. Successive attempts
+// take different ones, so that blocks that no peer can supply do not hold up the rest.
 func repairBatchFor(bad []logstore.BadBlock, round int) []logstore.BadBlock {
 	if len(bad) <= repairBatch {
 		return bad

@@ -34,7 +34,7 @@ type ListedCopy struct {
 type descriptors struct {
 	s       *Server
 	marking sync.Mutex // held by markComplete
-	// marked lists the volumes of the last markComplete call whose descriptors are all marked complete.
+	// marked lists the volumes for which the last call to markComplete updated every segment.
 	marked atomic.Pointer[[]block.VolumeID]
 }
 
@@ -63,10 +63,10 @@ func (c *descriptors) list() (all []ListedCopy, err error) {
 // run refreshes outdated descriptors until the daemon stops.
 func (c *descriptors) run() { c.s.repeat(0, descriptorCheckEvery, nil, func() { c.refresh(nil) }) }
 
-// refresh fetches the descriptors that are missing or out of date. It also fetches one descriptor
-// for each volume in grown, whose name, size, access list or keys have changed. One per volume is
-// enough for recovery to find the newest values: volumes never shrink, so the largest size in any
-// descriptor is correct, and names, access lists and keys carry revision numbers.
+// refresh updates the segments' copies of their volume metadata (descriptors) that are missing or
+// outdated. grown lists volumes whose name, size, access list or keys have changed. Updating one
+// segment of each is enough, because recovery can tell which value is newest: volumes never shrink,
+// and names, access lists and keys carry revision numbers.
 func (c *descriptors) refresh(grown []block.VolumeID) {
 	wanted := make(map[block.VolumeID]bool)
 	for _, v := range grown {
@@ -145,7 +145,7 @@ func (c *descriptors) markComplete(volumes []block.VolumeID) {
 	c.marked.Store(&whole)
 }
 
-// markedComplete returns the volumes that markComplete last marked as complete, for heartbeats.
+// markedComplete returns the volumes last recorded here as fully restored from their backups.
 func (c *descriptors) markedComplete() []block.VolumeID {
 	if p := c.marked.Load(); p != nil {
 		return *p

@@ -93,7 +93,7 @@ func (g *segments) findOrBeginCreation(id block.SegmentID) (rep *replica, other,
 		return nil, b, nil
 	}
 	mine = &creation{done: make(chan struct{})}
-	// The metadata service may not know yet that the segment was dropped.
+	// Do not re-create a segment that was just dropped: the metadata service may not know that yet.
 	mine.dropped = slices.ContainsFunc(g.mu.dropped, func(ref SegmentRef) bool { return ref.Segment == id })
 	g.mu.births[id] = mine
 	return nil, nil, mine
@@ -149,14 +149,14 @@ func (g *segments) drop(refs []SegmentRef) {
 	}
 }
 
-// unreported returns the drops that the metadata service does not yet know of.
+// unreported returns the dropped segments that the metadata service has not been told about.
 func (g *segments) unreported() []SegmentRef {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	return append([]SegmentRef(nil), g.mu.dropped...)
 }
 
-// reported forgets the first n drops, which the metadata service has now received.
+// reported forgets the first n dropped segments, because the metadata service now knows of them.
 func (g *segments) reported(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -235,9 +235,9 @@ func (s *Server) create(id *wire.Identity) (*replica, error) {
 	}
 }
 
-// createInLog creates a segment in the log. If the log has lost a part, or the directory was rolled
-// back, the segment may have existed here before. It is then marked stale, and refuses all messages
-// until the metadata service has supplied the volume's epoch.
+// createInLog creates a segment on disk. If the log has lost records, or the data directory was
+// rolled back, the segment may have existed here before and acknowledged writes. It is then marked
+// stale, and refuses all messages until the metadata service has supplied the volume's epoch.
 func (s *Server) createInLog(id *wire.Identity, b *creation) (*replica, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, callTimeout)
 	defer cancel()

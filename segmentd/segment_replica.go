@@ -26,9 +26,9 @@ type replica struct {
 	// transfer has begun.
 	catchingUp atomic.Bool
 	progress   atomic.Pointer[pullProgress]
-	// compared is set once the segment is known to have what its peers have, or if it was created
-	// after the daemon started. lagging is set while gossip finds that a peer has been ahead for
-	// some time.
+	// compared is set once the segment is known to have caught up with its peers after a restart. A
+	// new segment starts with it set. lagging is set while the periodic comparison with peers (gossip)
+	// finds that one has been ahead for some time.
 	compared, lagging atomic.Bool
 	// writer is the epoch of the last message accepted since the last heartbeat, or 0 (L13).
 	writer atomic.Uint32
@@ -79,9 +79,9 @@ func (h *replica) ref() SegmentRef {
 	return SegmentRef{Volume: m.Volume, PG: m.PG, Segment: h.log.ID()}
 }
 
-// applyProgress applies the progress that a writer sent, once the writer's records are durable. It
-// advances the floor (the oldest readable LSN, R13), and clears the damaged state if the segment is
-// complete again.
+// applyProgress applies the LSNs that a gateway sends with each message, once the message's records
+// are durable. It advances the segment's oldest readable LSN (R13), and clears the damaged state if
+// the segment has reached the gateway's committed LSN.
 func (h *replica) applyProgress(epoch block.VolumeEpoch, p wire.Progress) error {
 	scl := h.log.SCL()
 	if f := segment.FloorFor(epoch, p.Floor, scl); f != 0 {

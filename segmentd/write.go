@@ -131,8 +131,8 @@ func (c *conn) handlePing(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// admitPlain admits a message without records; joins is set for a JOIN. The reply goes out with r,
-// once the message's epoch is durable in the log, even if an earlier message logged that epoch.
+// admitPlain handles a PING, or a JOIN if joins is set. It adds the reply to the batch r, which is
+// sent only once the message's epoch is durable, even if an earlier message logged that epoch.
 func (c *conn) admitPlain(r *round, rep *replica, tag wire.Tag, id *wire.Identity, p wire.Progress, joins bool) {
 	rep.mu.Lock()
 	v := segment.Verdict{Refuse: rep.mu.core.Hears(id, c.serial)}
@@ -157,9 +157,9 @@ func (c *conn) admitPlain(r *round, rep *replica, tag wire.Tag, id *wire.Identit
 	r.scheduleAck(pendingAck{rep, tag, id.Epoch, p})
 }
 
-// handleMend rewrites blocks that are damaged here with the data in a MEND message (S2). A MEND
-// without an LSN does not say which version it carries (L8), so it only triggers a check of the
-// blocks.
+// handleMend repairs damaged blocks with the good data that a gateway sent in a MEND message (S2).
+// If the message has no LSN, the data could be an outdated version (L8). It is then ignored, and
+// the segment only verifies its own blocks.
 func (c *conn) handleMend(h wire.Header, meta []byte) error {
 	f := c.round.newFrame(h.PayloadLen)
 	var m wire.Mend

@@ -16,9 +16,9 @@ const (
 	// roundBytes and roundFrames limit what a connection receives before it waits for the disk.
 	roundBytes  = 4 * block.MiB
 	roundFrames = 64
-	// longRound is the size from which a second goroutine, the finisher, waits for the disk, so
-	// that the next round is received meanwhile. It must be well below the size of wire.Reader's
-	// buffer: a round of short records ends with that buffer, even if the socket has more.
+	// longRound is the batch size from which a second goroutine waits for the disk, so that the next
+	// batch is received meanwhile. It must be well below the size of wire.Reader's buffer, because a
+	// batch of short records ends when that buffer is used up.
 	longRound = 32 * block.KiB
 )
 
@@ -52,7 +52,7 @@ type pendingAck struct {
 	progress wire.Progress
 }
 
-// newFrame returns an unused frame, with a slab of n bytes if n is not 0.
+// newFrame adds an empty message to the batch, with a payload buffer of n bytes if n is not 0.
 func (r *round) newFrame(n int) *frame {
 	var f *frame
 	if k := len(r.spare) - 1; k >= 0 {
@@ -129,7 +129,7 @@ func (r *round) finish() {
 	c.w.Flush()
 }
 
-// sendAck applies the LSNs that the gateway has reported to the segment, and queues the ack.
+// sendAck passes the gateway's committed and oldest readable LSNs to the segment, then acks.
 func (r *round) sendAck(a *pendingAck) {
 	if a.replica == nil {
 		return
@@ -157,8 +157,8 @@ func (r *round) release() {
 	r.frames, r.bytes = r.frames[:0], 0
 }
 
-// abandon discards the last round of a closed connection. It waits for the enqueued records,
-// because the log uses their memory until they are written.
+// abandon discards the unanswered messages of a closed connection. It first waits for their records
+// to be written, because the log uses their buffers until then.
 func (r *round) abandon() {
 	for _, f := range r.frames {
 		if f.ticket != nil {

@@ -19,13 +19,13 @@ import (
 // accessState is the state of a volume's access list. It is guarded by clientSet.mu.
 type accessState struct {
 	list *metadata.Access
-	// inForce is the version number of the last access list that all clients were known to obey.
+	// inForce is the version of the newest access list that is known to be fully enforced.
 	inForce metadata.AccessNumber
 	// draining is set when a new list removes a client's right. It stays set until no write from
 	// before the revocation can still take effect (U5).
 	draining bool
-	// attachments is the list of machines that may reconnect, as received with version attachmentsList
-	// of the access list. adoptAttachmentsLocked copies it to clientSet.attachments before use (U6).
+	// attachments lists the client machines that may reconnect, as a lease renewal delivered them with
+	// access list version attachmentsList. adoptAttachmentsLocked puts them into effect (U6).
 	attachments     *metadata.Roll
 	attachmentsList metadata.AccessNumber
 }
@@ -34,8 +34,8 @@ func (c *Client) caller() metadata.Caller {
 	return metadata.Caller{Certificate: c.Certificate, Name: c.Name, Local: c.Local, Role: c.Role}
 }
 
-// rightLocked sets g.Right from the access list. Error kinds: NotFound (no access); Unavailable
-// (errListChanging).
+// rightLocked sets g.Right to the access that the volume's access list grants client g. Error
+// kinds: NotFound (no access); Unavailable (a revoked client's writes may still take effect).
 func (s *clientSet) rightLocked(g *AdmittedClient) error {
 	if g.Right = metadata.Decide(g.caller(), s.mu.access.list); g.Right == metadata.NoRight {
 		return block.Errorf(block.NotFound, "the access list of volume %s does not allow client %s", s.info.Name, g.caller())
@@ -112,11 +112,10 @@ const admitRetry = 20 * time.Millisecond
 var errListChanging = block.Errorf(block.Unavailable, "a change to the volume's access list is not in force yet, usually because "+
 	"earlier writes are waiting for a write quorum; try again, or see 'sextant status'")
 
-// drainingLocked reports whether a write from before a revocation can still take effect (U5).
-//
-// A client leaves only after each of its records has committed or timed out. A timed-out record can
-// still commit and does not name its client, so drainingLocked waits for all of them. Closing or
-// fencing the volume discards those records without committing them, so s.ended is checked last.
+// drainingLocked reports whether a client whose access was revoked may still have a write take
+// effect (U5). That is so while the client is connected, and while any timed-out write is
+// uncommitted, because records do not name their client. Closing or fencing the volume forgets such
+// writes although they may survive, so s.ended is checked last.
 func (s *clientSet) drainingLocked() bool {
 	if !s.mu.access.draining {
 		return false
@@ -130,9 +129,9 @@ func (s *clientSet) drainingLocked() bool {
 	return s.mu.access.draining
 }
 
-// hasUnackedWrites reports whether the next gateway to open the volume may recover a client's write
-// that was never acknowledged. If so, the close does not count as clean (U3). Call it after the
-// volume has stopped serving (see end), but before its groups are abandoned.
+// hasUnackedWrites reports whether an unacknowledged client write may still take effect when the
+// next gateway recovers the log. If so, the close does not count as clean (U3). Call it after the
+// volume has stopped serving requests, but before its groups discard their pending records.
 func (v *Volume) hasUnackedWrites() (unacked bool) {
 	if len(v.clients.connected()) > 0 {
 		v.groups.each(func(g *group) {
@@ -145,10 +144,11 @@ func (v *Volume) hasUnackedWrites() (unacked bool) {
 	return unacked || v.timedOut.bytes.Load() > 0 && !mutant.On(mutant.NoWaitForFailedWrites)
 }
 
-// receiveAttachments stores the list of machines that may reconnect, which came with version list of
-// the access list. Call it after applyAccess. Only the first copy received for a version is kept: it is
-// current, because the metadata service rejects updates based on an earlier version. It is applied
-// later, because lease renewals must not wait for s.attachments.mu, which is held during remote calls.
+// receiveAttachments stores r, the client machines that may reconnect, from a lease renewal. list
+// is the access list version that came with r. Call it after applyAccess. A repeat of a version is
+// ignored: the first r is current, as the metadata service rejects updates based on older versions.
+// r is applied later, because renewals must not wait for s.attachments.mu, which spans remote
+// calls.
 func (s *clientSet) receiveAttachments(list metadata.AccessNumber, r *metadata.Roll) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,8 +161,8 @@ func (s *clientSet) receiveAttachments(list metadata.AccessNumber, r *metadata.R
 	}
 }
 
-// adoptAttachmentsLocked makes the attachment list from the last lease renewal (see receiveAttachments)
-// the current one. The caller holds s.attachments.mu and s.mu.
+// adoptAttachmentsLocked applies the list of machines that may reconnect, if a lease renewal has
+// delivered a newer one. The caller holds s.attachments.mu and s.mu.
 func (s *clientSet) adoptAttachmentsLocked() {
 	if s.mu.access.attachmentsList <= s.attachments.list {
 		return

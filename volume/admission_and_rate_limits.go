@@ -106,9 +106,9 @@ const limitBurst = 30
 const (
 	// liftDuration is how long rate limits are suspended when a client's device is about to grow (A8).
 	liftDuration = 3 * time.Second
-	// liftsPerSize bounds how often the rate limits are suspended for one size of the volume, so that a
-	// client cannot escape them by asking repeatedly. A resize asks twice, or up to eight times behind
-	// a large backlog.
+	// liftsPerSize bounds how often clients can have the rate limits suspended per resize of the
+	// volume, so that they cannot escape the limits by asking repeatedly. Growing a device normally
+	// takes two such requests, or up to eight if much I/O is queued.
 	liftsPerSize = 16
 )
 
@@ -129,9 +129,9 @@ type rateLimiter struct {
 	}
 }
 
-// LiftLimits lets requests past the volume's limits for a few seconds, because a client's device
-// is about to grow to size. Newer kernels wait for all requests in flight then, and hang if the
-// connection is lost meanwhile (A8).
+// LiftLimits suspends the volume's rate limits for a few seconds, because a client's NBD device is
+// about to grow to size. During a resize, newer kernels wait for all requests in flight, and hang
+// if the connection is lost meanwhile, so those requests must finish quickly (A8).
 func (v *Volume) LiftLimits(size block.ByteCount) {
 	l := &v.limiter
 	l.mu.Lock()

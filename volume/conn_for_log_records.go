@@ -17,13 +17,13 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// procsPerAckReader is the number of processors per ack-reading goroutine. An ack takes only a few
-// microseconds, less than it costs the daemon that sends it.
+// procsPerAckReader is the number of CPUs per goroutine that reads acks. Few such goroutines are
+// needed, because processing an ack takes only a few microseconds, less than producing it.
 const procsPerAckReader = 4
 
-// maxConnsPerBatch is how many connections are read before the resulting sends and completions are
-// carried out. It is large enough to cover all acks of one write, and small enough that the write
-// does not wait while a hundred other connections are read.
+// maxConnsPerBatch is how many connections are read for acks before the acknowledged writes are
+// completed and further records are sent. It is large enough to cover all acks of one write, and
+// small enough that the write does not wait while a hundred other connections are read.
 const maxConnsPerBatch = 8
 
 // ackReader reads the replies from the record connections of many links in a single goroutine. The
@@ -58,9 +58,9 @@ func newAckReader() (*ackReader, error) {
 	return t, nil
 }
 
-// serve processes the replies on l's record connection until the connection closes, and returns the
-// reason: the peer closed it, the peer misbehaved, or hangUp was called. began is false if reading
-// could not start. r may already hold buffered data.
+// serve processes a daemon's replies to writes on nc, and returns why the connection ended: the
+// daemon closed it or misbehaved, or hangUp was called. began is false if reading could not start.
+// r reads from nc, and may already hold buffered data.
 func (a *ackReader) serve(l *link, nc net.Conn, r *wire.Reader) (began bool, err error) {
 	sock, err := pollset.NewSocket(tlsconn.Socket(nc).(*net.TCPConn))
 	if err != nil {
@@ -141,7 +141,7 @@ func (a *ackReader) run() {
 	}
 }
 
-// fetch processes the data available on one connection, and ends its stream on error or EOF.
+// fetch processes the acks available on one connection, and stops polling it on error or EOF.
 func (a *ackReader) fetch(b *outbox, key pollset.Key) {
 	a.mu.Lock()
 	s := a.mu.streams[key]
@@ -237,15 +237,15 @@ func (p *Pool) stopAckReaders() {
 	p.ackTasks.Wait()
 }
 
-// waitList queues the segments (group members) that have records to send while their shared connection
-// is full (L1). They then take turns to send. While the connection has room, senders only read the busy
-// flag: they take no lock and wake no goroutine.
+// waitList queues the segments for which the gateway has records to send while the connection to
+// their daemon is full (L1). They are then served in turn. While the connection has room, senders
+// only read the busy flag: they take no lock and wake no goroutine.
 type waitList struct {
-	// busy is set from the first call to add until all queued members have had their turn to send.
+	// busy is set from when a segment is queued until all queued segments have been served.
 	busy atomic.Bool
 	wake chan struct{} // signaled when a waiting member may be able to send
 
-	// mu may be taken with a group's lock held, so it is released before each turn.
+	// mu is acquired after a group's lock, so it must be released before calling into a group.
 	mu struct {
 		sync.Mutex
 		queue flow.Queue[*Volume, *route]
@@ -281,8 +281,8 @@ func (w *waitList) charge(sent block.ByteCount) {
 	w.mu.queue.Charge(sent)
 }
 
-// serveTurns lets the members on the connection's wait list send in turn, until stop is closed.
-// Members that are still waiting then are reset by the pg.Down input that follows.
+// serveTurns sends, in turn, the records of the segments that wait for room on connection o. It
+// returns when stop is closed. Groups that are still waiting then learn that the link is down.
 func (l *link) serveTurns(o *recordConn, stop <-chan struct{}) {
 	var b outbox
 	for {
@@ -291,8 +291,8 @@ func (l *link) serveTurns(o *recordConn, stop <-chan struct{}) {
 			return
 		case <-o.waiting.wake:
 		}
-		// A failed connection discards its data and so never looks full. The loop still ends, because
-		// each member stops at its limit of unacknowledged bytes (pg.SendWindow).
+		// A failed connection discards its data and so never looks full. The loop still ends, because no
+		// segment is sent more than pg.SendWindow unacknowledged bytes.
 		for {
 			r, allowance, ok := o.waiting.next(o.QueuedBytes())
 			if !ok {

@@ -28,8 +28,8 @@ const (
 	// rehedgeDelay is the delay before a read may be hedged again. A daemon that has outstanding
 	// requests and has not replied for this long is considered unresponsive.
 	rehedgeDelay = time.Second
-	// maxWatchStep caps the time that one check for late reads adds to Pool.watchTime, so that a pause
-	// of the gateway does not count as silence of the daemons.
+	// maxWatchStep caps how far one check advances the clock that times daemons' replies, so that
+	// daemons do not look unresponsive merely because the gateway itself was paused.
 	maxWatchStep = 2 * hedgeCheckInterval
 )
 
@@ -42,16 +42,16 @@ type slot struct {
 
 // replyHandler waits for the reply to a READ, a MAP (allocation map) or a MEND (block repair).
 type replyHandler interface {
-	// claim acquires the exclusive right to deliver a reply, and returns false if another reply
-	// already has that right. unclaim releases the right after a bad reply.
+	// claim acquires the exclusive right to deliver a reply, as a hedged read can get several. It
+	// returns false if another reply has that right. unclaim releases the right after a bad reply.
 	claim() bool
 	unclaim()
-	// data consumes a reply after a successful claim, and reads the payload from r. An error closes
-	// the connection, and failed is then called too.
+	// data processes a daemon's reply, once claim has returned true, and reads its payload from r. If
+	// it returns an error, the connection is closed and failed is called too.
 	data(b *outbox, l *link, typ wire.Type, d *wire.Data, r *wire.Reader) error
 	// failed is called if this daemon will not deliver the data.
 	failed(b *outbox, l *link, err error, refusal *wire.Refuse)
-	// skipped is called if this daemon's reply was discarded because another reply held the claim.
+	// skipped is called if this daemon's reply was discarded because another daemon replied first.
 	skipped(b *outbox, l *link)
 	// overdue is called periodically while the reply is late.
 	overdue(b *outbox, l *link)
@@ -60,7 +60,7 @@ type replyHandler interface {
 type readConn struct {
 	l   *link
 	out atomic.Pointer[batchwriter.Writer]
-	// deadline belongs to the live connection. It is nil if there is none.
+	// deadline detects that the current connection has stalled. It is nil while disconnected.
 	deadline atomic.Pointer[deadline]
 	// ewma is the daemon's mean read latency in nanoseconds, and p95 is a high percentile of that
 	// latency. Both are smoothed.
@@ -103,8 +103,8 @@ func (c *readConn) submit(to replyHandler, encode func(tag wire.Tag) []batchwrit
 	}
 	tag := c.reserve(to)
 	if w.QueueAll(encode(tag)) != nil || c.out.Load() != w {
-		// The connection has closed, possibly before failAll could see our slot. If failAll took the slot
-		// first, it calls failed.
+		// The connection has closed. Withdraw the request, unless failAll has already taken it and so
+		// will report the failure to its handler.
 		_, ok := c.take(tag)
 		return !ok
 	}

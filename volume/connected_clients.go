@@ -24,9 +24,9 @@ import (
 // Client describes the user of one connection to a volume.
 type Client struct {
 	Name string // the name that the client gave, or empty
-	// Attachment identifies the volume state that this client has cached in memory. The client
-	// presents it when it reconnects (A12). It is empty if the client has no attachment. New
-	// requests a new attachment.
+	// Attachment is a random id for one machine's use of the volume, or empty. The client presents it
+	// when it reconnects, and is refused if others have written meanwhile, because its page cache is
+	// then stale (A12). If New is set, the gateway assigns a new id.
 	Attachment string
 	New        bool
 	// Certificate is the identity in the client's certificate, or empty. Local is true if the
@@ -153,7 +153,8 @@ func (g *AdmittedClient) Leave() {
 	delete(g.v.clients.mu.here, g)
 }
 
-// Watch sets the client's Peer. If the client has already lost a right, it is disconnected.
+// Watch sets p as the means to probe and disconnect the client. It disconnects the client at once
+// if its access has been revoked since it was admitted.
 func (g *AdmittedClient) Watch(p Peer) {
 	g.v.clients.mu.Lock()
 	defer g.v.clients.mu.Unlock()
@@ -180,8 +181,8 @@ func (s *clientSet) unused() bool {
 	return s.unattended.Load() || s.mu.here != nil && len(s.mu.here) == 0
 }
 
-// alive returns the connected clients that have an attachment and whose machines are known to be up,
-// except the client named but. An open connection does not prove that a machine is up: it may stay open
+// alive returns the connected clients whose machines are up, among those with an attachment id
+// (A12), except the client named but. It probes each machine, because a connection may stay open
 // for minutes after the machine's network has failed.
 func (s *clientSet) alive(but string) (all []string) {
 	s.mu.Lock()
@@ -207,9 +208,9 @@ func (s *clientSet) alive(but string) (all []string) {
 	return all
 }
 
-// reportedNames returns the client names for a lease report. A client that has gone quiet is listed
-// without its attachment, so that a client of the same name can take the volume after its machine
-// has rebooted.
+// reportedNames returns the clients to report in a lease renewal, as name/attachment id. An
+// unresponsive client is listed by name alone, so that its machine can take the volume again after
+// a reboot, when it no longer has that id.
 func (s *clientSet) reportedNames() (all []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,8 +228,8 @@ func (s *clientSet) reportedNames() (all []string) {
 	return all
 }
 
-// Others returns the named clients except the given one. It includes clients of a former gateway
-// that may be waiting to reconnect.
+// Others returns the names of the volume's clients, except client and those without a name. It
+// includes clients of a former gateway that may be waiting to reconnect.
 func (v *Volume) Others(client string) []string {
 	s := &v.clients
 	s.mu.Lock()
@@ -241,9 +242,9 @@ func (v *Volume) Others(client string) []string {
 	return slices.DeleteFunc(slices.Compact(all), func(c string) bool { return c == "" || c == client })
 }
 
-// beginWriting is called before the client's first write. Afterward, clients that are currently
-// disconnected can no longer reconnect (A12). If the attachment list has to change, beginWriting
-// waits until the metadata service has stored it.
+// beginWriting is called before the client's first write. That write makes the caches of
+// disconnected clients stale, so they lose the right to reconnect (A12). beginWriting waits until
+// the metadata service has stored any such change.
 func (g *AdmittedClient) beginWriting(w Waiter) error {
 	v, began := g.v, g.v.now()
 	for {
@@ -273,8 +274,8 @@ func (g *AdmittedClient) beginWriting(w Waiter) error {
 // nothing was recorded, so any attachment may reconnect.
 type attachmentList []metadata.Attachment
 
-// add adds a new attachment. here lists the connected clients. If the attachment list is full, the
-// oldest attachment that is not connected is evicted.
+// add returns the list of machines that may reconnect, with client added. If the list is full, add
+// evicts the oldest entry that is not in here, the connected clients.
 func (l attachmentList) add(client *Client, here []string) (attachmentList, error) {
 	next := slices.Clone(l)
 	if len(next) >= metadata.MaxAttached {
@@ -291,9 +292,9 @@ func (l attachmentList) mayReconnect(client string) bool {
 	return len(l) == 0 || slices.ContainsFunc(l, func(a metadata.Attachment) bool { return a.Client == client })
 }
 
-// isWriter reports whether a client can start to write without a change to the attachment list. A
-// client without an attachment can if the list names no attachments. One with an attachment can if it
-// has written before: the others then expect its writes, as in a cluster file system.
+// isWriter reports whether client can write without first barring other machines from reconnecting.
+// A client with an attachment id can if it has written before: the others then expect its writes,
+// as in a cluster file system. A client without one can if the list names no machines.
 func (l attachmentList) isWriter(client string, attached bool) bool {
 	if !attached {
 		return !slices.ContainsFunc(l, func(a metadata.Attachment) bool { return a.Client != "" })
@@ -301,8 +302,8 @@ func (l attachmentList) isWriter(client string, attached bool) bool {
 	return slices.ContainsFunc(l, func(a metadata.Attachment) bool { return a.Client == client && a.Writes })
 }
 
-// withWriter returns the attachment list after a client has started to write. here lists the
-// connected clients. The attachments of all other clients are removed.
+// withWriter returns the list of machines that may reconnect once client starts to write. It drops
+// those that are not in here (the connected clients), because their caches become stale.
 func (l attachmentList) withWriter(client *Client, here []string) (next attachmentList) {
 	for _, a := range l {
 		if a.Client != client.String() && slices.Contains(here, a.Client) {
@@ -327,8 +328,8 @@ type attachmentState struct {
 	list   metadata.AccessNumber // the version of the access list that all is based on
 }
 
-// newAttachment creates an attachment for a client. It returns "" if the metadata service does not
-// support attachment lists yet.
+// newAttachment gives c a random id with which to reconnect, and stores it in the metadata service.
+// It returns "" if the service is too old to store such ids.
 func (s *clientSet) newAttachment(ctx context.Context, c Client) (string, error) {
 	c.Attachment = strings.ToLower(rand.Text()[:8])
 	next, err := s.attachments.all.add(&c, s.connected())
@@ -369,8 +370,8 @@ func (s *clientSet) recordWriter(g *AdmittedClient) (waited bool, err error) {
 }
 
 // updateCaller records the credentials of a reconnecting client if they have changed, as when it
-// moves from a Unix socket to TLS. Otherwise, revoking the old credentials would remove the client
-// from the attachment list.
+// moves from a Unix socket to TLS. Otherwise, revoking the old credentials would bar the client
+// from reconnecting.
 func (s *clientSet) updateCaller(ctx context.Context, g *AdmittedClient) error {
 	i := slices.IndexFunc(s.attachments.all, func(a metadata.Attachment) bool { return a.Client == g.String() })
 	if i < 0 || s.attachments.all[i].Caller == g.caller() {
@@ -381,8 +382,8 @@ func (s *clientSet) updateCaller(ctx context.Context, g *AdmittedClient) error {
 	return s.storeAttachmentsLocked(ctx, next)
 }
 
-// listAware is the part of *metadata.Client that refuses an attachment list based on an outdated
-// access list.
+// listAware is the optional metadata call that stores which machines may reconnect, and fails if
+// the volume's access list has changed since the given version.
 type listAware interface {
 	NoteAttachedUnder(ctx context.Context, volume block.VolumeID, epoch block.VolumeEpoch, number metadata.NoteNumber,
 		all []metadata.Attachment, list metadata.AccessNumber) error

@@ -14,8 +14,8 @@ const (
 	// repairIdleTime is how long the volume must be quiet before the worker exits.
 	repairPollInterval = 500 * time.Millisecond
 	repairIdleTime     = 5 * time.Second
-	// fenceStall is how long Fence waits for the next group to open. It exceeds openReportInterval, so
-	// that the metadata service learns which groups cannot be opened before Fence gives up.
+	// fenceStall is how long Fence keeps waiting while none of the volume's groups opens. It exceeds
+	// openReportInterval, so that the metadata service first learns which groups are stuck.
 	fenceStall = 15 * time.Second
 )
 

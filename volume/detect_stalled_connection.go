@@ -40,8 +40,8 @@ func newDeadline(socket *net.TCPConn, now time.Duration) *deadline {
 	return d
 }
 
-// check updates the deadline and returns the action that is due. progress is any number that
-// changes when an answer arrives.
+// check returns what to do now about the connection: nothing, ping, probe or reconnect. progress is
+// any number that changes when an answer arrives, and queued is the amount waiting to be sent.
 func (d *deadline) check(now time.Duration, progress int64, queued block.ByteCount) flow.Action {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -122,15 +122,15 @@ func (l *link) checkDeadlines(now time.Duration) {
 	if o := l.out.Load(); o != nil {
 		l.enforce(o.deadline, o.deadline.check(now, int64(l.fetches.Load()), o.QueuedBytes()), l.ping)
 	}
-	// The read connection is not pinged. It is abandoned along with the record connection,
-	// and a read that finds it dead is also sent to another copy (R15).
+	// The connection for reads needs no ping. It is closed whenever the one for writes stalls, and a
+	// read that gets no reply is also sent to another copy (R15).
 	if d := l.reads.deadline.Load(); d != nil {
 		l.enforce(d, d.check(now, l.reads.lastProgress.Load(), 0), func() bool { return l.reads.inFlight.Load() > 0 })
 	}
 }
 
-// enforce carries out the action that a deadline asks for. ping reports whether the daemon is now
-// expected to answer.
+// enforce pings, probes or drops the stalled connection that d watches, as action says. ping is
+// called for a ping, and reports whether the daemon now owes an answer.
 func (l *link) enforce(d *deadline, action flow.Action, ping func() bool) {
 	switch action {
 	case flow.Ping:
@@ -159,7 +159,7 @@ func (l *link) abandon(d *deadline, why error) {
 	d.abandon(why)
 }
 
-// ping pings the daemon through any one group, and reports whether an answer is expected.
+// ping pings the daemon on behalf of any group that uses it, and reports whether a reply is due.
 func (l *link) ping() bool {
 	var b outbox
 	defer b.run()
@@ -187,9 +187,9 @@ func (g *group) ping(b *outbox, l *link, m quorum.Member) bool {
 // resolveInterval is the shortest time between two lookups of one daemon's address.
 const resolveInterval = time.Second
 
-// probe finds out whether a stalled connection is worth keeping (L4), and returns the reason
-// if it is not. A daemon that waits for a slow disk stops reading, but still answers a new
-// connection. Reconnecting would only make the gateway send everything again.
+// probe returns an error if a stalled connection should be replaced (L4). It keeps the connection
+// if the daemon still answers a new one: that daemon is probably just waiting for a slow disk, and
+// reconnecting would only make the gateway send everything again.
 func (l *link) probe(stalled *net.TCPConn) error {
 	l.resolveAddress()
 	if retransmitting(stalled) {

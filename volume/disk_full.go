@@ -14,8 +14,8 @@ import (
 // new blocks are accepted too, up to a limit: file systems use long writes for files.
 
 const (
-	// shortWrite is the size at which a write counts as long: 128 KiB, the size into which the
-	// kernel splits longer writes.
+	// Writes below shortWrite blocks may allocate space on full disks, as they may be journal writes.
+	// It is 128 KiB, the size into which the kernel splits longer writes.
 	shortWrite block.Count = 32
 	// newBlockShare limits the space that short writes may add while the disks are full to
 	// 1/newBlockShare of the group's size. The disks keep a larger margin than that (protocol
@@ -47,7 +47,8 @@ func (o *overwriteCheck) pieceDone(_ *outbox, err error) {
 	o.g.v.jobs.add(func(b *outbox) { o.issue(b, err) })
 }
 
-// issue resubmits the write to the group. A second refusal is final.
+// issue retries a write that was refused for lack of space, now known to be an overwrite or not. A
+// second refusal is final.
 func (o *overwriteCheck) issue(b *outbox, err error) {
 	g := o.g
 	g.mu.Lock()

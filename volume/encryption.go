@@ -28,8 +28,8 @@ import (
 type encryptor struct {
 	*writerSession
 	cipher atomic.Pointer[crypt.Cipher] // holds all keys of one revision
-	// wrapped holds those keys, or newer ones, in wrapped form. The backup stores them with the
-	// data.
+	// wrapped holds the data keys in cipher, or newer ones, encrypted for the volume's key holders.
+	// The backup stores them with the data.
 	wrapped atomic.Pointer[metadata.Keys]
 	draw    crypt.Draw // random part of every nonce, chosen when the volume is opened
 	// revision is the revision of the keys in use. rekeying is true while newer keys are being
@@ -42,8 +42,8 @@ type encryptor struct {
 	// knownKeys holds all data keys seen since the volume was opened. It includes keys that the
 	// volume no longer needs, because a read in flight may still need them. Only rekey modifies it.
 	knownKeys []block.DataKey
-	// keysChanged wakes the reencryptor when the keys may have changed. rewritten is the volume offset
-	// up to which old data had been re-encrypted at that time.
+	// keysChanged wakes the background re-encryption when the keys may have changed. rewritten is the
+	// volume offset that re-encryption had reached at that time.
 	keysChanged chan struct{}
 	rewritten   atomic.Uint64
 	rewriting   atomic.Bool // a block is being rewritten; see rewriteBlock
@@ -164,7 +164,7 @@ func (g *group) rewriteBlock(b *outbox, at block.Index) {
 	}
 }
 
-// rewriteWaiter lets rewriteBlock start the next rewrite once this one has ended.
+// rewriteWaiter waits for the rewrite of a corrupt block, and then allows the next such repair.
 type rewriteWaiter struct {
 	backgroundWaiter
 	enc *encryptor
@@ -345,7 +345,7 @@ func (r *reencryptor) reencryptAll() error {
 	}
 }
 
-// pass re-encrypts the old data from the given offset on, and reports whether it found any.
+// pass re-encrypts blocks with old keys from offset from on, and reports whether it found any.
 func (r *reencryptor) pass(key block.KeyNumber, from block.ByteCount) (found bool, err error) {
 	size, lastReport := r.info.Geometry.PGSize, r.now()
 	note := func(upTo block.ByteCount) error {

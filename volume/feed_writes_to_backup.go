@@ -40,8 +40,8 @@ type Backup interface {
 	// Refused reports whether the backup store rejects requests for a reason that the operator must
 	// fix.
 	Refused() bool
-	// Over is called once the volume is closed or fenced, after which the Tap returns no more records.
-	// had is true if the close was clean: no other gateway took the volume before Last was called.
+	// Over is called once the volume is closed or fenced, and no more records can be read. had is true
+	// for a clean close, in which this gateway still owned the volume when Last was called.
 	Over(had bool)
 }
 
@@ -51,13 +51,13 @@ type Tap struct {
 	// idle lets the backup sleep while the volume has no new records to upload.
 	idle   idleWait
 	closed atomic.Bool
-	// ended is true while the volume runs without a backup. interrupted is true if ended has been
-	// true at any time since the volume was opened.
+	// ended is true while the volume's backup is turned off. interrupted is true if it has been off at
+	// any time since the volume was opened.
 	ended, interrupted atomic.Bool
 }
 
-// Begin makes groups that are created from now on keep their committed records for the backup. If
-// the backup was interrupted (see Again), the caller must call Keep for the existing groups.
+// Begin turns the backup on: groups created from now on keep their committed records in memory for
+// it. If End was called earlier, the caller must also call Keep for each existing group.
 func (t *Tap) Begin() { t.ended.Store(false) }
 
 // Again reports whether the backup has been interrupted since the volume was opened.
@@ -82,8 +82,8 @@ func (t *Tap) End() {
 // created from.
 func (t *Tap) Lacks() bool { return t.v.currentOrigin() != nil }
 
-// ForgetOrigin tells the metadata service that the backup no longer needs the restore point that
-// the volume was created from.
+// ForgetOrigin tells the metadata service that this volume's own backup no longer depends on the
+// restore point that the volume was restored or cloned from.
 func (t *Tap) ForgetOrigin(ctx context.Context) error {
 	return t.v.cfg.Metadata.ForgetOrigin(ctx, t.v.info.ID, t.v.epoch)
 }
@@ -108,7 +108,7 @@ func (t *Tap) Cluster() block.ClusterID { return t.v.cfg.Pool.cfg.Cluster }
 type Cut struct {
 	Now  pg.Time // the gateway's clock
 	Wall time.Time
-	// UpTo is the last LSN issued. Every write acknowledged before the cut is at or below it.
+	// UpTo is the last LSN issued. It covers every write acknowledged before the time in Now.
 	UpTo block.LSN
 	Size block.ByteCount
 	// Origin is the restore point that holds the data that the volume has not copied yet. It is nil
@@ -134,21 +134,21 @@ func (t *Tap) Cut() Cut {
 	}
 }
 
-// Confirmed returns the send time of the last request in reply to which the metadata service
-// confirmed that this gateway owns the volume (K2).
+// Confirmed returns the latest time at which this gateway is known to have owned the volume: when
+// it sent the last request that the metadata service confirmed (K2).
 func (t *Tap) Confirmed() pg.Time { return t.v.confirmedAt() }
 
 // Confirm renews the volume's lease now, which proves that this gateway still owns it. See Confirmed.
 func (t *Tap) Confirm() error { return t.v.renewLease() }
 
-// Forget prevents restore points before the given time from becoming snapshots. It returns the
-// snapshots, which must be kept.
+// Forget tells the metadata service that restore points before the given time are expiring, so that
+// none becomes a new snapshot. It returns the existing snapshots, which must be kept.
 func (t *Tap) Forget(ctx context.Context, before time.Time) ([]metadata.Snapshot, error) {
 	return t.v.cfg.Metadata.ForgetMoments(ctx, t.v.info.ID, t.v.epoch, before)
 }
 
-// Sleep blocks until there may be records to consume, done is closed, or Wake is called. busy
-// detects work that was created just before the call.
+// Sleep blocks until there may be records to back up, done is closed, or Wake is called. It returns
+// at once if busy reports other work, so that a wake-up just before the call is not lost.
 func (t *Tap) Sleep(done <-chan struct{}, busy func() bool) {
 	t.idle.sleep(done, func() bool { return t.v.activeRings.Load() > 0 || busy() })
 }
@@ -168,9 +168,9 @@ func (v *Volume) endBackup(had bool) {
 	}
 }
 
-// Groups calls visit for each existing group, with whether it is open and, if so, its recovery
-// point (the LSN from which this gateway continued the log). If busy is set, it visits only the
-// groups that may have records for the backup.
+// Groups calls visit for each existing group. If the group is open, end is the LSN at which its log
+// ended when this gateway opened it. If busy is set, Groups visits only the groups that may have
+// records for the backup.
 func (t *Tap) Groups(busy bool, visit func(i block.PGIndex, open bool, end block.LSN)) {
 	t.v.groups.each(func(g *group) {
 		if busy && !g.ringActive.Load() {

@@ -87,9 +87,9 @@ func (v *Volume) incompleteGroups() *metadata.Lacking {
 	return l
 }
 
-// worstGroups returns at most most groups, those with the most incomplete copies first. The groups in
-// without lack only the copies of a lost zone that they have stopped using (R29). They come last, so
-// that they do not crowd out groups that need action.
+// worstGroups picks the groups to report as degraded, up to the limit most, preferring those with
+// the most incomplete copies. The groups in without lack only copies in a failed zone that they no
+// longer use (R29). They come last, so that they do not crowd out groups that need action.
 func worstGroups(groups, without []metadata.GroupLack, most int) (_ []metadata.GroupLack, more bool) {
 	if len(groups) > most {
 		slices.SortStableFunc(groups, func(a, b metadata.GroupLack) int { return bits.OnesCount32(b.Copies) - bits.OnesCount32(a.Copies) })
@@ -128,10 +128,10 @@ func (g *group) incompleteCopies() (l metadata.Lack, out uint32) {
 	return l, out
 }
 
-// reachability returns the gateway's report on which nodes it can reach (H7, L6). Missed lists
-// every node that a group needs and whose link is stalled or cannot be dialed. Reached lists the
-// nodes that the metadata leader has asked about and that have answered recently. An open
-// connection alone is no evidence either way.
+// reachability tells the metadata service which nodes this gateway can reach (H7, L6). Missed lists
+// the nodes in use whose connections are stalled or cannot be dialed. Reached lists the nodes that
+// the service has asked about and that have answered recently. An open connection alone is no
+// evidence either way.
 func (p *Pool) reachability() (r metadata.Reached) {
 	var asked, unasked []block.NodeID
 	if a := p.asked.Load(); a != nil {
@@ -150,7 +150,7 @@ func (p *Pool) reachability() (r metadata.Reached) {
 			unasked = append(unasked, l.node)
 		}
 	}
-	// The order of the links is random, so nodes that do not fit appear in later reports.
+	// The report's size is limited. The order is random, so omitted nodes appear in later reports.
 	room := max(metadata.MaxAsked-len(r.Reached)-len(r.Missed), 0)
 	r.Missed = append(r.Missed, unasked[:min(len(unasked), room)]...)
 	return r
@@ -166,8 +166,8 @@ var segmentStates = map[pg.State]metadata.SegmentState{
 	pg.Full:        metadata.Full,
 }
 
-// Unhealthy returns the segments that are not streaming and complete, up to metadata.MaxUnhealthy.
-// It skips new groups, whose segments have yet to join.
+// Unhealthy returns up to metadata.MaxUnhealthy segments that are disconnected, behind, full or
+// damaged. It skips groups that were just opened, whose segments are still connecting.
 func (v *Volume) Unhealthy() []metadata.SegmentHealth {
 	all, _ := v.unhealthy()
 	return all
@@ -249,8 +249,8 @@ func (t *Traffic) Now() metadata.Traffic {
 	return metadata.Traffic{Reads: t.Reads.snapshot(), Writes: t.Writes.snapshot()}
 }
 
-// takeReport returns the totals to report to the metadata service, or nil if no report is due.
-// Volumes that were opened together report at different times.
+// takeReport returns the I/O totals to report to the metadata service, or nil if no report is due.
+// The volume id offsets the schedule, so that volumes opened together do not report together.
 func (t *Traffic) takeReport(now pg.Time, id block.VolumeID) *metadata.Traffic {
 	due, again := t.due.Load(), metadata.TellTrafficEvery
 	if due == 0 {

@@ -31,8 +31,8 @@ const (
 	fillRetry           = 5 * time.Second
 	// maxFailedGroups is how many groups may fail before the origin is considered unreachable.
 	maxFailedGroups = 3
-	// maxTouched limits the queue of 1 MiB units that clients have read, which are copied from the
-	// backup first. A unit that does not fit is copied later, by the sequential pass.
+	// maxTouched limits the queue of 1 MiB ranges that are restored from the backup first, because
+	// clients have read them. A range that does not fit is left to the sequential restore.
 	maxTouched = 256
 )
 
@@ -89,8 +89,8 @@ func (o *origin) failing() bool {
 var errLowOnSpace = block.Errorf(block.NoSpace, "copying from the backup is paused because the volume's disks are too full; "+
 	"the remaining data is read from the backup until there is room")
 
-// commitFilled records in the metadata service that the volume has all its data. Until then,
-// nothing may create a hole in the volume, because a hole would read as the origin's data (K22).
+// commitFilled tells the metadata service that the restore from the backup is complete. Until then,
+// no trim may deallocate restored blocks, because they would read as the backup's data again (K22).
 func (o *origin) commitFilled() {
 	v := o.v
 	for v.ctx.Err() == nil {
@@ -254,8 +254,8 @@ func (backgroundWaiter) Flusher() Flusher { return noopFlusher{} }
 func (backgroundWaiter) HungUp() bool     { return false }
 func (backgroundWaiter) Cut() bool        { return false }
 
-// startUnit copies a unit from the backup in a new goroutine, once room admits it, and then calls done.
-// missing lists the blocks that the segments lack, or is nil (see fetch).
+// startUnit copies the 1 MiB range u from the backup in a new goroutine, once the semaphore room
+// allows, and then calls done. missing lists the blocks not yet restored, or is nil (see fetch).
 func (o *origin) startUnit(ctx context.Context, room *semaphore.Weighted, u unit, missing []BlockRange, done func(error)) {
 	if o.v.lowOnSpace.Load() {
 		done(errLowOnSpace)
@@ -281,12 +281,12 @@ func (o *origin) clientsActive() bool {
 	return o.reads.Swap(reads) != reads || o.v.pending.used.Load() > 0
 }
 
-// fetch reads a unit from the origin. has lists the unit's blocks for which the origin has data,
-// and fetch returns those that it read.
+// fetch reads the 1 MiB range u from the backup that the volume is being restored from. has lists
+// the blocks of u that the backup has data for. fetch returns the blocks that it read.
 //
-// missing lists the blocks that the segments lack, and may reach beyond the unit. It is nil for a
-// unit that a client has read. For such a unit fetch returns only what the client's read left in
-// the cache. The rest may be scattered over hundreds of backup objects, and the sequential pass
+// missing lists the blocks not yet restored, and may reach beyond u. It is nil if u is restored
+// early because a client has read from it. fetch then returns only what that read left in the
+// cache. The rest may be scattered over hundreds of backup objects, and the sequential restore
 // fetches it much more cheaply (K42).
 func (o *origin) fetch(ctx context.Context, u unit, missing, has []BlockRange, to []byte) ([]BlockRange, error) {
 	read := o.reader.Read
@@ -300,8 +300,8 @@ func (o *origin) fetch(ctx context.Context, u unit, missing, has []BlockRange, t
 	if missing == nil || !isDamage(err) {
 		return has, err
 	}
-	// Clients may have overwritten the damaged blocks, so try again with only those that are
-	// needed.
+	// The backup is damaged, but perhaps only in blocks that clients have since overwritten. Retry
+	// with just the blocks that the volume still lacks.
 	needed := intersect(has, missing)
 	if slices.Equal(needed, has) {
 		return nil, err

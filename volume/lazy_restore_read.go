@@ -87,8 +87,8 @@ func (o *origin) close() {
 	}
 }
 
-// run calls do in a new goroutine, bounded by the I/O timeout (B5), and passes the result
-// to done. It may be called with locks held.
+// run calls do, a read from the source backup, in a new goroutine under the I/O timeout (B5), and
+// passes the result to done. It may be called with locks held.
 func (o *origin) run(do func(ctx context.Context) error, done func(b *outbox, err error)) {
 	v := o.v
 	o.mu.Lock()
@@ -130,9 +130,8 @@ func (o *origin) read(g block.PGIndex, first block.Index, to []byte, done func(b
 	}, done)
 }
 
-// originRead completes a read by fetching the blocks that the segments lack from the origin (the
-// restore point that the volume was created from). It intercepts the read's result before the
-// read's original owner gets it.
+// originRead completes a read of a volume that is still being restored. It receives the segment's
+// reply, fills in the blocks not yet restored from the backup, and then passes the result to owner.
 type originRead struct {
 	*origin
 	owner   pieceOwner
@@ -224,8 +223,8 @@ func (o *origin) clearPiece(ctx context.Context, p *multiPart, piece block.Piece
 	return err
 }
 
-// eachRange splits a piece into ranges where the origin does or does not have data, and calls visit
-// for each in order. at and end are byte offsets within the group.
+// eachRange splits p, a byte range of one group, into parts for which the source backup does or
+// does not have data, and calls visit for each in order. at and end are offsets within the group.
 func (o *origin) eachRange(ctx context.Context, p block.Piece, visit func(at, end block.ByteCount, has bool)) error {
 	at, end := p.Start, p.Start+p.Length
 	first := block.Index(at / block.Size)
@@ -307,8 +306,8 @@ func newMultiPart(v *Volume, of Waiter) *multiPart {
 	return &multiPart{h: v.NewHandle(), client: of, results: make(chan error, maxPartsInFlight)}
 }
 
-// begin starts a part once a slot is free. It does nothing if an earlier part has failed or the
-// client has disconnected, because a change that has waited must then not take effect (D12).
+// begin starts one sub-request, once fewer than maxPartsInFlight are running. It does nothing if an
+// earlier one failed, or if the client has disconnected and may since have written again (D12).
 func (p *multiPart) begin(part func(h *Handle)) {
 	if p.inFlight == maxPartsInFlight {
 		p.awaitOne()
@@ -338,9 +337,8 @@ func (p *multiPart) wait() error {
 	return p.err
 }
 
-// zeroes returns a buffer of n zero bytes to write. n is at most block.MaxRecordBytes. The buffer
-// is valid until wait returns. On an encrypted volume it is good for only one Write, which modifies
-// it.
+// zeroes returns a buffer of n zero bytes to write, valid until wait returns. n is at most
+// block.MaxRecordBytes. On an encrypted volume, use it for one Write only, which encrypts in place.
 func (p *multiPart) zeroes(n block.ByteCount) *slab.Buffer {
 	if p.zeroed != nil && (p.zeroed.Len() != int(n) || p.h.v.encryptor != nil) {
 		p.zeroed.Release()

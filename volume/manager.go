@@ -28,7 +28,8 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		open map[block.VolumeID]*sharedVolume
-		// lost holds the volumes that another gateway has taken over from this one.
+		// lost holds the volumes that another gateway has taken over from this one. This gateway will not
+		// take them back by force (see NewManager).
 		lost map[block.VolumeID]bool
 	}
 }
@@ -189,9 +190,9 @@ func (m *Manager) openVolume(ctx context.Context, s *sharedVolume, configure fun
 	return v, err
 }
 
-// publish wakes the callers that wait for s to open. First it shuts down any other open volume of the
-// same name, which must have been deleted or renamed, so that its clients find out before the next
-// lease renewal. If it is s that was deleted, after it was opened, s is shut down instead.
+// publish wakes the callers that wait for s to open. If another open volume has the same name, one
+// of the two was deleted or renamed. publish first asks the metadata service which, and shuts that
+// one down, so that its clients need not wait for the next lease renewal to find out.
 func (m *Manager) publish(s *sharedVolume) {
 	for {
 		m.mu.Lock()
@@ -279,7 +280,7 @@ func (m *Manager) awaitFilled(s *sharedVolume) {
 	}
 }
 
-// closeIdle closes a volume unless it has been used since it became idle.
+// closeIdle closes a volume, unless it has had a user since s.idle had the value idle.
 func (m *Manager) closeIdle(s *sharedVolume, idle int) {
 	m.mu.Lock()
 	if m.mu.open[s.id] != s || s.users > 0 || s.idle != idle {

@@ -58,8 +58,8 @@ func (h *Handle) markDirty(g *group) {
 	}
 }
 
-// begin admits an operation of n bytes at off. blocks is the memory that its data needs. On error,
-// begin passes the error to w and returns nil.
+// begin waits for the memory to write, zero or trim n bytes at off. blocks is the size of the data
+// that the operation will buffer. On error, begin passes the error to w and returns nil.
 func (h *Handle) begin(off block.Offset, n, blocks block.ByteCount, w Waiter) *writeOp {
 	v := h.v
 	if err := v.check(off, n); err != nil {
@@ -89,7 +89,8 @@ func (v *Volume) check(off block.Offset, n block.ByteCount) error {
 }
 
 // Write writes data at off. The volume retains data for as long as it needs it, and an encrypted
-// volume modifies it in place, so the caller must not use the contents afterward. Kick must follow.
+// volume modifies it in place, so the caller must not use the contents afterward. The request is
+// batched until the caller calls Kick.
 func (h *Handle) Write(off block.Offset, data *slab.Buffer, w Waiter) {
 	if !h.mayWrite(w) {
 		return
@@ -107,8 +108,8 @@ func (h *Handle) Write(off block.Offset, data *slab.Buffer, w Waiter) {
 	o.pieceDone(&h.b, nil)
 }
 
-// Zero makes n bytes at off read as zeroes. Unless keep is set, the space is deallocated. Kick must
-// follow.
+// Zero makes n bytes at off read as zeroes. Unless keep is set, the space is deallocated. The
+// request is batched until the caller calls Kick.
 func (h *Handle) Zero(off block.Offset, n block.ByteCount, keep bool, w Waiter) {
 	typ := wire.RecordTrim
 	if keep {
@@ -117,8 +118,8 @@ func (h *Handle) Zero(off block.Offset, n block.ByteCount, keep bool, w Waiter) 
 	h.clear(off, n, typ, true, w)
 }
 
-// Trim deallocates the whole blocks within n bytes at off, which then read as zeroes. Kick must
-// follow.
+// Trim deallocates the whole blocks within n bytes at off, which then read as zeroes. The request
+// is batched until the caller calls Kick.
 func (h *Handle) Trim(off block.Offset, n block.ByteCount, w Waiter) {
 	h.clear(off, n, wire.RecordTrim, false, w)
 }
@@ -158,8 +159,8 @@ func (h *Handle) clearLocal(off block.Offset, n block.ByteCount, typ wire.Record
 	o.pieceDone(&h.b, nil)
 }
 
-// afterPlacing runs f once group i exists, if the group is being placed on nodes now. If the group
-// does not exist and is not being placed, the range is already zero and f is not called (B4).
+// afterPlacing runs f, a zero or trim, on group i, after waiting for any creation of the group that
+// is in progress. If the group does not exist, it is already all zeroes and f is not called (B4).
 func (h *Handle) afterPlacing(o *writeOp, i block.PGIndex, f func(b *outbox, g *group)) {
 	o.left.Add(1)
 	late := o.afterPlacement(f)
@@ -290,8 +291,8 @@ type Waiter interface {
 	// Done is called exactly once, from any goroutine, possibly before the call that started the
 	// operation returns. It must not block.
 	Done(err error)
-	// Flusher is called before Done. When several operations complete together, each distinct
-	// Flusher is flushed once, after all of them.
+	// Flusher returns what sends this waiter's result to the client. It is called before Done. When
+	// several operations complete together, each distinct Flusher is flushed once, after them all.
 	Flusher() Flusher
 	// HungUp reports whether the client has disconnected. It is called after the operation had to
 	// wait, and before it takes effect. It must not block, because locks may be held.

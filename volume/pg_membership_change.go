@@ -24,8 +24,8 @@ type membership struct {
 	readOrder []quorum.Member
 }
 
-// newMembership returns the membership for cfg. before is the previous quorum configuration, and of
-// holds the volume's quorum sizes.
+// newMembership returns the membership for cfg. Segments keep the member numbers that they had in
+// the previous configuration, before. The parameter of gives the volume's quorum sizes.
 func newMembership(p *Pool, of metadata.Quorum, before *quorum.Config, cfg metadata.PGConfig) (*membership, error) {
 	d := quorum.Decided{Epoch: cfg.Membership}
 	for _, s := range cfg.Segments {
@@ -147,7 +147,7 @@ func (r *reconfigurer) inProgress() (out []metadata.PGMembership) {
 	return out
 }
 
-// enqueue queues groups whose membership change run should advance.
+// enqueue asks the reconfigurer's goroutine to advance the membership changes of these groups.
 func (r *reconfigurer) enqueue(groups []metadata.PGMembership) {
 	if len(groups) == 0 {
 		return
@@ -163,8 +163,8 @@ func (r *reconfigurer) enqueue(groups []metadata.PGMembership) {
 	signal(r.ready)
 }
 
-// enqueueChangeLocked queues the group for run as soon as the next step of its membership change is
-// safe, instead of waiting for the next lease renewal.
+// enqueueChangeLocked wakes the reconfigurer as soon as the next step of the group's membership
+// change is safe, instead of waiting for the next lease renewal.
 func (g *group) enqueueChangeLocked() {
 	if c := g.mu.machine.Change(); c.Caught || c.MayFinish {
 		g.v.reconfigurer.enqueue([]metadata.PGMembership{{PG: g.index, Membership: g.membership.Load().cfg.Membership}})
@@ -253,14 +253,14 @@ func (g *group) changeRef() metadata.ChangeRef {
 	return metadata.ChangeRef{Volume: g.v.info.ID, Epoch: g.v.epoch, PG: g.index, Membership: g.membership.Load().cfg.Membership}
 }
 
-// placeAgainService is the optional part of Metadata that places a group again.
+// placeAgainService is the optional metadata call that moves a still empty group to other nodes.
 type placeAgainService interface {
 	PlaceAgain(ctx context.Context, r metadata.ChangeRef) (metadata.PGConfig, error)
 }
 
-// placeAgain requests other nodes for the new groups that were placed on nodes that this gateway cannot
-// reach (L6). That is possible only until a group is sent its first record, because it holds no data
-// until then. The writes that wait for it stay in its machine.
+// placeAgain asks the metadata service to move new groups off nodes that this gateway cannot reach
+// (L6). A group can move only before its first record is sent, while it holds no data. Its pending
+// writes stay queued meanwhile.
 func (r *reconfigurer) placeAgain(groups []metadata.PGMembership) {
 	service, ok := r.cfg.Metadata.(placeAgainService)
 	if !ok {
@@ -274,9 +274,8 @@ func (r *reconfigurer) placeAgain(groups []metadata.PGMembership) {
 	}
 }
 
-// abandonPlacement stops a new group from opening on its current nodes, so that it can be given others.
-// It reports whether this call stopped it, which requires the group to be still at m's membership
-// epoch.
+// abandonPlacement stops a new group from opening on its current nodes, so that it can move to
+// others. It reports whether it did, which it does not if the membership has changed since m.
 func (g *group) abandonPlacement(m metadata.PGMembership) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

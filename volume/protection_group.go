@@ -25,8 +25,8 @@ type group struct {
 	membership atomic.Pointer[membership] // written only under mu
 	readCount  atomic.Uint32              // reads so far; see rotateEvery
 	ringActive atomic.Bool                // records are kept in memory; see updateRingActiveLocked
-	// draining is true until the changes that were queued while the group was being created have
-	// been issued. See endPlacing.
+	// draining is true until the writes that waited for the group's creation have been issued. New
+	// writes queue behind them meanwhile, to keep their order.
 	draining atomic.Bool
 
 	mu struct {
@@ -50,9 +50,10 @@ type record struct {
 	pg.Record
 	op  *writeOp
 	buf *slab.Buffer // backs Payload, or nil
-	// checked is true if it is known whether the record's blocks already exist. See overwriteCheck.
+	// checked is true if it is known whether the write only overwrites existing blocks. If not, a
+	// write that is refused because the disks are full asks a segment, and is then retried.
 	checked bool
-	// timedOutBytes is what the record adds to Volume.timedOut. It is 0 unless it has timed out.
+	// timedOutBytes is 0 until the write times out, and then its share of the volume's total.
 	timedOutBytes block.ByteCount
 }
 
@@ -330,8 +331,8 @@ const (
 	// maxRingBytes limits the committed records that all groups of a volume together keep for
 	// members that lag (R5, B6). While a daemon is down, every group that is written keeps some.
 	maxRingBytes = 256 * block.MiB
-	// maxPoolRingBytes limits them for all volumes of a gateway. While the backup store is down, every
-	// volume that is written keeps some (K6).
+	// maxPoolRingBytes limits the committed records that all volumes of a gateway keep in memory.
+	// While the backup store is down, every volume that is written keeps some for it (K6).
 	maxPoolRingBytes = block.GiB
 	// ringLimitInterval is how often these limits are enforced.
 	ringLimitInterval = 500 * time.Millisecond

@@ -13,8 +13,8 @@ import (
 	"github.com/sextantdisk/sextant/volume/pg"
 )
 
-// openReportInterval is how long the gateway waits for all groups to open before it reports those
-// that have too few copies. Until that report, no group can change its membership (R23).
+// openReportInterval is how long the gateway waits for all of a volume's groups to open before it
+// reports the stuck ones. The metadata service allows no membership change until a report (R23).
 const openReportInterval = 10 * time.Second
 
 // Groups that no request has needed yet are opened in batches of openBatch, with openPause in between.
@@ -132,9 +132,9 @@ func (o *groupOpener) unopened() (left []block.PGIndex) {
 	return left
 }
 
-// refetchRecoveryConditions fetches the configuration of the unopened groups that may open only once
-// they find a certain LSN or all their copies (PGConfig.Reached, GivenUp), because the operator may
-// have waived that (D14).
+// refetchRecoveryConditions refetches the configuration of those groups in left that cannot open
+// until recovery finds a required LSN or fences every copy. The operator may have waived that
+// condition in the meantime (D14).
 func (o *groupOpener) refetchRecoveryConditions(left []block.PGIndex) {
 	for _, i := range left {
 		if g := o.groups.get(i); g != nil && (g.membership.Load().cfg.Reached > 0 || g.membership.Load().cfg.GivenUp > 0) {

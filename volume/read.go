@@ -54,7 +54,7 @@ func (r *readReq) pieceDone(b *outbox, err error) {
 	b.notify(r.waiter, first)
 }
 
-// Read fills data with the bytes at off. Kick must follow.
+// Read fills data with the bytes at off. The request is batched until the caller calls Kick.
 func (h *Handle) Read(off block.Offset, data *slab.Buffer, w Waiter) {
 	n := block.ByteCount(data.Len())
 	if err := h.v.check(off, n); err != nil {
@@ -168,9 +168,9 @@ func (r *mapReq) convert() []Extent {
 	return out
 }
 
-// Map finds the extents starting at off. It passes at least one extent, covering at most n bytes,
-// to set before it notifies w. Consecutive groups that do not exist form one hole. Kick must
-// follow.
+// Map finds which bytes from off on are allocated. It passes at least one extent, covering at most
+// n bytes, to set before it notifies w. Consecutive groups that were never written form one hole.
+// The request is batched until the caller calls Kick.
 func (h *Handle) Map(off block.Offset, n block.ByteCount, set func([]Extent), w Waiter) {
 	o, err := h.v.currentOrigin(), h.v.check(off, n)
 	if o == nil || err != nil {

@@ -35,8 +35,8 @@ type readOp struct {
 
 	at         block.LSN
 	membership *membership // as of when the read began; removed segments keep serving it
-	// claimed is set once a reply is being consumed. It stays set after the op has finished, so
-	// that replies to other attempts are discarded. A retry uses a new op.
+	// claimed is set while one daemon's reply is being processed, and stays set once the read has
+	// finished, so that replies to hedged duplicates are discarded. A retry uses a new readOp.
 	claimed    atomic.Bool
 	badBlocks  []block.Index       // blocks with a valid checksum but wrong contents; used only while claimed is set
 	cipherMeta *[]block.CipherMeta // receives the data's nonces and tags, if not nil
@@ -141,8 +141,8 @@ func (o *readOp) encodeLocked(m quorum.Member, home bool, tag wire.Tag) []batchw
 	return o.mu.frame[:]
 }
 
-// parkLocked ends this attempt, because no copy that has the read's LSN has answered. The read is
-// queued in the group and retried later, at a new LSN.
+// parkLocked gives up on this attempt at a read, because no sufficiently up-to-date copy has
+// answered. The read is queued in the group, and retried later as of a newer LSN.
 func (o *readOp) parkLocked() {
 	err := o.mu.err
 	if err == nil {
@@ -306,17 +306,16 @@ func (o *readOp) failed(b *outbox, l *link, err error, refusal *wire.Refuse) {
 	}
 }
 
-// staleMembership reports whether a refusal means only that the segment installed the current
-// configuration while the read was in flight under the previous one. Such a segment can be asked
-// again.
+// staleMembership reports whether a segment refused a read only because the group's membership
+// changed while the read was in flight. The gateway knows the new membership, so it can ask again.
 func (o *readOp) staleMembership(r *wire.Refuse) bool {
 	return r != nil && r.Kind == block.Stale && r.Member != 0 && r.Member > o.membership.cfg.Membership &&
 		r.Member <= o.g.membership.Load().cfg.Membership
 }
 
-// skipped is called when this daemon's reply was discarded because another reply was being
-// consumed. If that other reply turns out to be bad, this daemon can be asked again. If the other
-// reply has already been rejected, skipped must resend the read, because nothing else will.
+// skipped is called when l's reply to a hedged read was discarded because another daemon replied
+// first. It lets l be asked again, in case the other reply is bad. If that reply has already been
+// rejected, skipped resends the read, because nothing else will.
 func (o *readOp) skipped(b *outbox, l *link) {
 	o.mu.Lock()
 	o.mu.waiting--
@@ -364,9 +363,9 @@ func (o *readOp) overdue(b *outbox, l *link) {
 // p99.
 const rotateEvery = 256
 
-// orderForReads returns the members in the order in which a gateway in zone prefers to read from them
-// (R31). The first, the group's home, gets most reads. Members in that zone come first, and the group's
-// index decides among equals, so that different groups have different homes.
+// orderForReads returns a group's copies in the order in which a gateway in zone prefers to read
+// from them (R31). Copies in that zone come first. The order is rotated by the group's index, so
+// that different groups send most of their reads to different daemons.
 func (ms *membership) orderForReads(zone block.Zone) []quorum.Member {
 	var near, far, rest []quorum.Member
 	for i, l := range ms.links {
@@ -414,13 +413,13 @@ func (o *readOp) chooseLocked() (m quorum.Member, home, ok bool) {
 	return -1, false, false // no candidate is connected
 }
 
-// cost returns the expected latency of one more read of n blocks from this daemon. Long reads take
-// turns for its disk and its link, but short ones are served in batches.
+// cost returns the expected latency of one more read of n blocks from this daemon. A long read
+// waits for each read ahead of it. Short reads are served in batches, so they wait less.
 func (c *readConn) cost(n block.Count) time.Duration {
 	latency, ahead := time.Duration(c.ewma.Load()), c.inFlight.Load()
 	if ahead > 0 {
-		// A daemon that has stopped replying yields no samples, so its silence counts instead. The
-		// silence may be overstated by one interval of the check that measures it.
+		// A hung daemon yields no latency samples, so use the time since its last reply. That time is
+		// measured periodically, and may be too high by maxWatchStep.
 		latency = max(latency, c.silence()-maxWatchStep)
 	}
 	if n < wire.LongRead {

@@ -136,8 +136,8 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// sleep blocks until there is work or done is closed. busy detects work that was created just
-// before the call. Later work must call wake.
+// sleep blocks until wake is called or done is closed. It returns at once if busy reports work, so
+// that a wake just before the call is not lost.
 func (w *idleWait) sleep(done <-chan struct{}, busy func() bool) {
 	w.asleep.Store(true)
 	if busy() && w.asleep.CompareAndSwap(true, false) {
@@ -185,8 +185,8 @@ type link struct {
 	unreachable atomic.Bool
 	// fetches counts the socket reads on the record connection, which show that the daemon answers.
 	fetches atomic.Uint64
-	// routes is indexed by the lower half of the tag. Free slots are nil. The slice is only
-	// appended to, so a copy of it stays valid.
+	// routes maps the tag of a reply, by its lower half, to the group and member that it is for. Free
+	// slots are nil. The slice is only appended to, so readers need no lock.
 	routes atomic.Pointer[[]*atomic.Pointer[route]]
 
 	mu struct {
@@ -194,8 +194,8 @@ type link struct {
 		address    string
 		lookingUp  bool
 		nextLookUp time.Duration
-		// free holds the tags available for reuse. Each has a new generation in its upper half, so
-		// that late replies to the slot's previous tag match no route.
+		// free holds the request tags that can be reused. The upper half of a tag counts its reuses, so
+		// that a late reply to an earlier use is dropped.
 		free []wire.Tag
 		// wanted is closed when a group starts to use the link. It is nil if no goroutine waits for
 		// that.
@@ -271,8 +271,8 @@ func (l *link) allRoutes(yield func(*route) bool) {
 	}
 }
 
-// queue queues a frame for flush to send. If the connection is down, the frame is dropped. Its
-// group finds out through a Down input.
+// queue buffers a frame until flush sends it. If the connection is down, the frame is dropped. Its
+// group is told of the disconnect, and resynchronizes the segment after reconnecting.
 func (l *link) queue(pieces []batchwriter.Piece) {
 	if w := l.out.Load(); w != nil {
 		_ = w.QueueAll(pieces) // the reader sees any error too

@@ -21,9 +21,9 @@ type writerSession struct {
 	info  metadata.Volume // as of opening; for the current size, see groupTable
 	epoch block.VolumeEpoch
 	clean bool
-	// emptyUntil is the time until which a former gateway may still return zeroes for a group that is
-	// created now. knownUntil is the corresponding time for groups that were created before the
-	// previous epoch began, or by the gateway that held that epoch (quorum.EmptyWaits).
+	// A former gateway that is unaware of a group serves it as zeroes until its lease expires.
+	// emptyUntil is that time for a group created now. knownUntil is that time for groups created
+	// before the previous epoch, or by that epoch's gateway (quorum.EmptyWaits).
 	emptyUntil, knownUntil pg.Time
 	log                    *slog.Logger
 
@@ -121,7 +121,7 @@ func (s *writerSession) ioTimeout() time.Duration {
 	return max(s.cfg.Hold, time.Duration(s.pauses.clientTimeout.Load()))
 }
 
-// expect sets the time by which the lease goroutine must run again, or else the gateway was paused.
+// expect sets when the lease goroutine is due to run. Running much later reveals a process pause.
 func (d *pauseDetector) expect(now, due pg.Time) {
 	d.runningSince(now)
 	d.due.Store(int64(due))

@@ -33,8 +33,8 @@ func (g *group) newEdit(o *writeOp, b block.Index, at, n int, with []byte, buf *
 	return e
 }
 
-// maxPromptEdit is the age at which a partial-block write counts as having waited, so that it must
-// check whether its client is still connected (D12).
+// maxPromptEdit is how long a partial-block write may take before it must check that its client is
+// still connected, so that it cannot overwrite what the client wrote after reconnecting (D12).
 const maxPromptEdit = 10 * time.Millisecond
 
 // queuedChange is a write, zero or trim that waits for an overlapping read-modify-write, or for its

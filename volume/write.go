@@ -61,8 +61,8 @@ type change struct {
 	data       []byte             // RecordWrite: count blocks
 	cipherMeta []block.CipherMeta // set if the volume is encrypted; never modified
 	buf        *slab.Buffer       // backs data
-	// checked is true if it is known whether the blocks already exist. overwrites is true if they
-	// do, so that the change may be written although the disks are full.
+	// checked is true if it is known whether the blocks already exist. overwrites is true if the write
+	// may proceed even on full disks, as when it only replaces existing blocks.
 	checked, overwrites bool
 }
 
@@ -197,8 +197,8 @@ func (s *groupTimeouts) add(r *record, timeout time.Duration) {
 	s.all.timeout.Store(int64(timeout))
 }
 
-// drop stops counting a timed-out record because it has committed or is being freed. The record may
-// stay in memory for members that lack it, but that does not block new writes.
+// drop stops counting a timed-out record, because it has committed or is being freed. A committed
+// record may stay in memory for lagging copies, but no longer makes new writes fail fast.
 func (s *groupTimeouts) drop(r *record) {
 	if r.timedOutBytes > 0 {
 		s.records--
@@ -207,10 +207,10 @@ func (s *groupTimeouts) drop(r *record) {
 	}
 }
 
-// shouldFailFast reports whether a new write, whose I/O timeout is hold, should fail immediately. It
-// should if this group has timed-out writes that still have not committed, or if it has no connected
-// write quorum while the volume already holds too many timed-out bytes (R10). A write with a longer I/O
-// timeout than those writes had may still wait.
+// shouldFailFast reports whether a new write should fail at once instead of waiting for its
+// timeout, hold. It should if earlier writes to this group have timed out and are still
+// uncommitted, or if the group has no reachable write quorum and the volume already keeps too many
+// timed-out bytes (R10). A write with a longer timeout than the earlier ones had may still wait.
 func (s *groupTimeouts) shouldFailFast(hold time.Duration, r *membership) bool {
 	if int64(hold) > s.all.timeout.Load() {
 		return false

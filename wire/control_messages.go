@@ -11,9 +11,9 @@ import (
 // epoch was still current at that time (the read lease of rule R14).
 type Stamp uint64
 
-// Progress is sent by a gateway to each segment with every message. In a Join, Floor and Committed
-// are zero: until the gateway knows the segment's position, the segment must not draw conclusions
-// from what other segments have.
+// Progress tells a segment how far its group has got. A gateway sends it with every message. In a
+// Join, Floor and Committed are zero, because they may rest on acknowledgements for records that
+// the segment has since lost.
 //
 //	 0  8  floor      PGMRPL: no future read will be below it (rule R13)
 //	 8  8  committed  PGCL: on a write quorum
@@ -97,7 +97,7 @@ func (m *Ping) Decode(meta []byte) error { return (*Join)(m).Decode(meta) }
 //	89  7  (zero)
 type Ack struct {
 	Identity
-	// SCL is the highest LSN whose chain is complete on this disk.
+	// SCL (segment complete LSN) is the LSN up to which the segment has every record on disk.
 	SCL   block.LSN
 	Floor block.LSN
 	Stamp Stamp
@@ -188,9 +188,9 @@ func (m *CatchUp) Decode(meta []byte) error {
 	return d.end()
 }
 
-// Fetch asks a peer, the donor, for the records of its complete chain in (After, UpTo]. The
-// identity names the donor's segment and carries the highest volume epoch that the requester has
-// accepted, which must equal the donor's (rule R20).
+// Fetch asks a peer for the records in (After, UpTo] from the gap-free part of its log. The
+// identity names the peer's segment. It carries the highest volume epoch that the requester has
+// accepted, which must equal the peer's (rule R20).
 //
 //	 0 64  identity
 //	64  8  after

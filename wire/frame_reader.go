@@ -14,8 +14,8 @@ const (
 	// longPayload is the threshold for bypassing the buffer. If at least this many bytes of a
 	// payload are missing, they are read from the socket directly into the destination.
 	longPayload = 16 << 10
-	// shortRead limits buffered reads after a long payload. Otherwise the next payload would be
-	// read into the buffer and would have to be copied.
+	// shortRead limits how far the reader reads ahead after a large payload. The next payload is
+	// probably large too, and whatever part of it lands in the buffer must be copied again.
 	shortRead = 4 << 10
 )
 
@@ -27,7 +27,7 @@ type Reader struct {
 	to   int
 	long bool // the last payload was long
 	meta []byte
-	// within is true if the current or most recent read call is for the rest of a frame.
+	// within is true if the latest read from conn began in the middle of a frame.
 	within bool
 }
 
@@ -44,8 +44,8 @@ func NewReader(r io.Reader) *Reader {
 // the stream is preserved.
 func (r *Reader) From(conn io.Reader) { r.conn = conn }
 
-// Fetch reads once from a non-blocking connection into the buffer, for use with Whole. It returns
-// the connection's errors, and io.EOF only between frames.
+// Fetch reads once from a non-blocking connection into the buffer, from which Whole then takes
+// frames. It returns the connection's errors, and io.EOF only between frames.
 func (r *Reader) Fetch() error {
 	within := r.to > r.from
 	err := r.readMore(within)
@@ -55,9 +55,9 @@ func (r *Reader) Fetch() error {
 	return err
 }
 
-// Whole is like Next, but never reads from the connection. If no complete frame is buffered, whole
-// is false and the caller should call Fetch. Whole is for connections with short frames: a frame
-// longer than the buffer is an error of kind Invalid.
+// Whole returns the next frame if it is completely buffered. It never reads from the connection: if
+// the result whole is false, the caller should call Fetch. It is for connections with short frames,
+// since a frame longer than the buffer is an error of kind Invalid.
 func (r *Reader) Whole() (h Header, meta []byte, whole bool, err error) {
 	if !r.Buffered() {
 		if r.to-r.from < HeaderSize {

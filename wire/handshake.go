@@ -18,10 +18,10 @@ const (
 	ForPeers                     // another segment daemon catching up
 )
 
-// Level identifies the features that a build supports beyond Version. Peers exchange levels in the
-// tags of the handshake frames: HELLO has the caller's level in the low half, and WELCOME adds the
-// daemon's level in the high half. Older builds send zero or echo the tag, so they appear as level
-// 0.
+// Level numbers the optional features that a build supports within one protocol Version. Peers
+// exchange levels in the tag field of the handshake: HELLO has the dialer's level in the low half,
+// and WELCOME adds the daemon's in the high half. Older builds send zero or echo the tag, so they
+// appear as level 0.
 type Level uint32
 
 const (

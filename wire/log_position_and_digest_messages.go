@@ -151,8 +151,8 @@ type Digest struct {
 	At     block.LSN
 	Block  block.Index
 	Leaves int
-	// Deep asks for hashes of the data instead of its checksums. The daemon must support
-	// VersionsLevel.
+	// Deep makes the daemon read and hash the blocks, instead of hashing their stored checksums. It
+	// requires a daemon whose feature level is at least VersionsLevel.
 	Deep bool
 }
 

@@ -13,8 +13,8 @@ const MaxMapRuns = 4096
 // MaxReadBlocks limits the size of one READ, so that its reply fits in MaxPayload.
 const MaxReadBlocks = block.Count(MaxPayload / block.Size)
 
-// A daemon serves the READs of fewer than LongRead blocks (64 KiB) that arrive together in batches
-// of up to ReadBatch (R32). Gateways rely on that only to estimate latencies.
+// A daemon batches short READs, of fewer than LongRead blocks (64 KiB), that arrive together. A
+// batch holds up to ReadBatch reads (R32). Gateways rely on this only to estimate latencies.
 const (
 	LongRead  block.Count = 16
 	ReadBatch             = 64
@@ -35,18 +35,19 @@ type Read struct {
 	At    block.LSN
 	Block block.Index
 	Count block.Count
-	// Home means that the reader will keep using this copy as long as it is fast, so it is worth
-	// keeping the data that will be read in memory.
+	// Home means that this is the copy that the gateway normally reads from, so the daemon should keep
+	// the data in its page cache.
 	Home bool
-	// Mending means that the reader is repairing a block and needs the version that was current at
-	// At. The segment replies only if it can prove that it has that version (rule L8), and may do
-	// so even if it lags. A daemon below VersionsLevel replies with any version.
+	// Mending means that the reader is repairing a block, and needs the version that was current at
+	// the LSN in At. The segment replies, even if it lags, only if it can prove that it has that
+	// version (rule L8). A daemon whose feature level is below VersionsLevel sends any version.
 	Mending bool
-	// Bare asks for a reply without payload. The reply is then TypeRuns, or TypeSealedRuns if there
-	// is encrypted data. A daemon below SealsLevel closes the connection.
+	// Bare asks for the blocks' metadata without their data, to verify another copy's reply. The reply
+	// is TypeRuns, or TypeSealedRuns for encrypted blocks. A daemon whose feature level is below
+	// SealsLevel closes the connection.
 	Bare bool
-	// Since applies to Mending reads. If it is not zero, the wanted version was current from Since
-	// up to At, and both LSNs are committed. The daemon must support VersionsLevel.
+	// Since, if not zero, tells a repair read (Mending) that the wanted block version was current from
+	// this LSN up to At. Both are committed. It requires feature level VersionsLevel.
 	Since block.LSN
 }
 

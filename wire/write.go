@@ -259,8 +259,8 @@ func Room(n, meta, payload int, r *Record) bool {
 		payload+len(r.Payload) <= MaxPayload
 }
 
-// Mend repairs blocks that are damaged in the segment, with good data from another copy (B3, S2). The
-// segment accepts a block only if its damaged version was the current one at LSN At (L8).
+// Mend gives a segment good data, read from another copy as of LSN At, to repair its damaged blocks
+// (B3, S2). The segment replaces a block only if it holds the version that was current then (L8).
 //
 //	 0 64  identity
 //	64  4  block

@@ -23,7 +23,7 @@ type (
 // DialTimeout is [wireclient.DialTimeout].
 const DialTimeout = wireclient.DialTimeout
 
-// The released functions and variables.
+// Aliases that keep code written for earlier releases compiling.
 var (
 	Connect = wireclient.Connect
 	Refusal = wireclient.Refusal

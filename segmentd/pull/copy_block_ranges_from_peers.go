@@ -5,10 +5,10 @@ import (
 	"github.com/sextantdisk/sextant/internal/mutant"
 )
 
-// listDonor returns the peer to ask for the list of changed leaves (2 MiB block ranges). It picks
-// the peer with the highest floor (oldest readable LSN). That floor must not be below this
-// segment's floor, or a copy that has begun could not finish. listDonor returns -1 if there is no
-// such peer, or after abandonLeaves.
+// listDonor picks the peer to ask which block ranges have changed, or returns -1 if there is none
+// or block copying was abandoned. Peers serve blocks as of their floor (oldest readable LSN), so it
+// picks the highest floor. That must be at least this segment's floor, or a copy that is in
+// progress could not finish.
 func (m *Machine) listDonor() Peer {
 	if m.abandoned {
 		return -1
@@ -16,20 +16,21 @@ func (m *Machine) listDonor() Peer {
 	return m.best(m.newer, func(a, b *donor) bool { return a.Readable > b.Readable })
 }
 
-// newer reports whether a peer's blocks are recent enough to be worth copying to this segment.
+// newer reports whether peer d's blocks are worth copying: d serves them as of an LSN that this
+// segment can still read, and either d's log reaches further or an earlier copy is unfinished.
 func (m *Machine) newer(d *donor) bool {
 	return d.Readable > 0 && d.Readable >= m.floor && (m.mixed || d.SCL > m.scl)
 }
 
-// ahead reports whether copying a peer's blocks advances this segment. It does if the peer's floor
-// (oldest readable LSN) is above this segment's, because fetching records resumes from the peer's
-// floor. Copying from a peer that lags equally would gain nothing.
+// ahead reports whether copying blocks from peer d would advance this segment. A peer serves blocks
+// as of its oldest readable LSN, so that LSN must be above this segment's, and the peer's log must
+// reach further.
 func (m *Machine) ahead(d *donor) bool { return d.Readable > m.floor && d.SCL > m.scl }
 
-// peerHasRecords reports whether some peer must have all records above this segment's floor (oldest
-// readable LSN). That is true of a peer whose log reaches further and whose own floor is no higher.
-// The case matters after a power failure: floors become durable later than records, so every peer's
-// floor may have fallen back below the blocks that were already copied.
+// peerHasRecords reports whether some peer can supply all records after this segment's floor
+// (oldest readable LSN), because its log reaches further and its own floor is no higher. This
+// matters after a power failure: floors are saved later than records, so every peer's floor may
+// have fallen back to before the blocks that this segment has already copied.
 func (m *Machine) peerHasRecords() bool {
 	for i := range m.peers {
 		if d := &m.peers[i]; m.usable(Peer(i)) && d.Readable <= m.floor && d.SCL > m.scl {
@@ -39,11 +40,10 @@ func (m *Machine) peerHasRecords() bool {
 	return false
 }
 
-// hasAllRecords reports whether this segment itself has all records from its floor (oldest readable
-// LSN) up to where a peer's records begin. That holds if this segment's SCL has reached the floor
-// or the SCL of the most advanced peer that answered. Other segments may then be waiting for this
-// segment's records. A peer that has since failed is still considered, because it may be unable to
-// read just one range of blocks.
+// hasAllRecords reports whether this segment's own log continues without a gap into that of the
+// most advanced peer: it reaches that peer's oldest readable LSN, or the end of its log. Other
+// segments may then be waiting for this segment's records. A peer that has failed since it answered
+// still counts, because it may be unable to read just one range of blocks.
 func (m *Machine) hasAllRecords() bool {
 	var top *donor
 	for i := range m.peers {
@@ -58,9 +58,9 @@ func (m *Machine) hasAllRecords() bool {
 // available, from a peer or locally.
 func (m *Machine) recordsSince() bool { return m.peerHasRecords() || m.hasAllRecords() }
 
-// floorIsCut reports whether the segment can stop copying blocks and replay records from its floor
-// (oldest readable LSN) instead. It can if all its blocks are as of the floor or newer, and the
-// later records are available.
+// floorIsCut reports whether the segment can stop copying blocks from peers and catch up by
+// replaying records instead. It can if none of its blocks is older than its floor (oldest readable
+// LSN), and all records after the floor are available.
 func (m *Machine) floorIsCut() bool { return m.since == m.floor && m.recordsSince() }
 
 // startListing begins or restarts hydration (copying blocks from peers) in the log. Once the log is
@@ -112,8 +112,8 @@ func (m *Machine) handleMarks(in *Input) {
 	m.phase, m.total, m.from = Copying, len(m.todo), -1
 }
 
-// lowerCut records that some copied data is as of LSN cut. It keeps the lowest such LSN, because
-// fetching records must resume from there.
+// lowerCut records that a peer served blocks, or a list of them, as of LSN cut. The lowest such LSN
+// is kept, because the segment must replay all records after it once the copy is done.
 func (m *Machine) lowerCut(cut block.LSN) {
 	if cut < m.cut || mutant.On(mutant.HighestCut) {
 		m.cut = cut
@@ -160,10 +160,10 @@ func (m *Machine) copyLeaves() {
 	}
 }
 
-// abandonLeaves gives up on the leaves (block ranges) that no peer can supply, perhaps because they
-// are corrupt. That is safe because all records above this segment's floor are available again, and
-// can be replayed instead. It restarts the hydration, so that a partly received leaf counts as not
-// received.
+// abandonLeaves stops trying to copy the block ranges that no peer can supply, perhaps because they
+// are corrupt. That is safe because all records after this segment's oldest readable LSN are
+// available again, and can be replayed instead. It restarts the copy in the log, so that a partly
+// received range counts as not received.
 func (m *Machine) abandonLeaves() {
 	m.abandoned = true
 	m.startListing()

@@ -38,7 +38,7 @@ func (m *Machine) fetchRecords() {
 	}
 }
 
-// someSettled reports whether a peer's oldest readable LSN is beyond the last record received.
+// someSettled reports whether a peer may have garbage collected the next record that is needed.
 func (m *Machine) someSettled() bool {
 	for i := range m.peers {
 		if d := &m.peers[i]; m.usable(Peer(i)) && d.Readable != unknown && d.Readable > m.after {
@@ -63,17 +63,17 @@ func (m *Machine) failedPeerHadMore() bool {
 	return slices.ContainsFunc(m.peers, func(d donor) bool { return d.failed && d.Usable && d.SCL > m.after })
 }
 
-// finishIfDone ends the pull once everything available is on disk. That is everything up to upTo, or
-// everything that the peers had when they reported their positions.
+// finishIfDone ends the catch-up once this segment has stored all records up to the target LSN, or
+// all that its peers reported having if that is less.
 func (m *Machine) finishIfDone() {
 	switch {
 	case m.unsaved > 0:
 	case m.after < m.upTo && m.highestSCL() == 0:
 		m.fail(block.Unavailable, "no peer is available")
 	case m.scl < min(m.upTo, m.after):
-		// The records came from two diverged histories. The peer with the surviving history no
-		// longer had records back to this segment's floor, and the peer that did has a history that
-		// was discarded (annulled).
+		// The fetched records leave a gap: some came from a peer whose log tail was discarded by a later
+		// recovery, and the peers with the valid log no longer have the older records. Copy blocks
+		// instead.
 		m.discover()
 		m.switchToLeaves()
 	case m.after < m.upTo && m.failedPeerHadMore():
@@ -83,7 +83,7 @@ func (m *Machine) finishIfDone() {
 	}
 }
 
-// mayHaveRecords reports whether a peer may still have the record after m.after.
+// mayHaveRecords reports whether peer p may still have the next record that this segment needs.
 func (m *Machine) mayHaveRecords(p Peer) bool {
 	d := &m.peers[p]
 	return m.usable(p) && d.SCL > m.after && d.reaches(m.after)
@@ -109,9 +109,9 @@ func (m *Machine) handlePage(in *Input) {
 	case in.Last == 0:
 		d.failed = true // the peer had claimed to have records
 	case in.Prev != m.after && in.Prev != own && own < m.diverged:
-		// This segment's log ends in records that recovery discarded. Continue from the last shared
-		// record, not from earlier: the peer may have lost an earlier record, which this segment
-		// does not need.
+		// This segment's log ends in records that a later gateway's recovery discarded. Fetch again from
+		// own, the last record shared with the peer. Starting earlier could hit a record that the peer
+		// has lost and that this segment does not need.
 		m.diverged, m.after = own, own
 	case in.Prev > m.after && in.Prev != own:
 		d.failed = true

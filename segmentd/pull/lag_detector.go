@@ -28,16 +28,16 @@ type Told struct {
 type Verdict struct {
 	// UpTo, if not 0, is an LSN that a peer has reached and this segment should pull up to.
 	UpTo block.LSN
-	// Floor, if not 0, is the oldest readable LSN that the current epoch's writer has sent to the
-	// peer. This segment may not have received it, because the writer may not know of this segment
-	// (R29). The segment may apply it as if it came from the writer (R13). Otherwise its floor
-	// would never pass the records that it pulls, and it could not discard old versions.
+	// Floor, if not 0, is the oldest LSN that the current gateway may still read, as it told the peer.
+	// This segment may adopt it as if the gateway had sent it here (R13). A gateway that has dropped
+	// this segment's zone sends it nothing (R29), so the segment could otherwise never discard old
+	// block versions.
 	Floor block.LSN
-	// Even is set if the segment has everything that the peer has now, or had at the previous
-	// check.
+	// Even is set if the segment has caught up with the peer's log position, either the current one or
+	// the one seen at the previous check.
 	Even bool
-	// Learn is set if a peer has had a higher epoch for so long that this segment's writer must
-	// have been replaced. The caller should fetch the epoch from the metadata service.
+	// Learn is set if a peer has been at a higher volume epoch for so long that this segment must have
+	// missed a change of gateway. The caller should fetch the epoch from the metadata service.
 	Learn bool
 }
 

@@ -42,8 +42,8 @@ var phaseNames = [...]string{"idle", "records", "listing", "copying", "ending", 
 // String returns the name of the phase.
 func (p Phase) String() string { return phaseNames[p] }
 
-// Stand is a peer's log position. Usable is set if data may be fetched from the peer: it has
-// promised the same epoch, is not damaged, and is not itself still copying blocks.
+// Stand is a peer's log position. Usable is set if data may be fetched from the peer: it is at the
+// same volume epoch as this segment, is not damaged, and is not itself being rebuilt.
 type Stand struct {
 	Usable   bool
 	SCL      block.LSN
@@ -55,18 +55,18 @@ type donor struct {
 	Stand
 	reported bool // the peer has reported its position, or has failed
 	failed   bool
-	// If noLog is set, the peer's log no longer has the record that follows LSN gone.
+	// noLog is set if the peer could not serve the records after the LSN in gone.
 	gone   block.LSN
 	noLog  bool
 	leaves int // requested but not yet on disk
 }
 
-// reaches reports whether the peer's log may reach back to after.
+// reaches reports whether the peer's log may still hold the record that follows LSN after.
 func (d *donor) reaches(after block.LSN) bool { return !d.noLog || after > d.gone }
 
-// Mark describes a leaf (a 2 MiB block range) that has changed at a peer. MaxLSN is the LSN of the
-// leaf's last change at the peer, and Own is the same for this segment. Both count only changes at
-// or below the floor, which can no longer be undone.
+// Mark describes a 2 MiB block range that has changed at a peer. MaxLSN is the LSN of the range's
+// last change at the peer, and Own that of its last change in this segment. Both ignore changes
+// after the oldest readable LSN, which a recovery might still undo.
 type Mark struct {
 	Block       block.Index
 	MaxLSN, Own block.LSN
@@ -80,14 +80,13 @@ type Machine struct {
 	after block.LSN // the last record received
 	mixed bool      // partly hydrated: some blocks were copied from peers, but not all
 	floor block.LSN // this segment's oldest readable LSN, which all peers' histories share
-	// diverged is the LSN from which records were requested again, because the records received did
-	// not continue this segment's log. It is 0 if they did continue it, and unknown if none have
-	// arrived.
+	// diverged is the LSN at which fetching restarted because a peer's records did not connect to the
+	// end of this segment's log. It is 0 if they did connect, and unknown before any arrive.
 	diverged block.LSN
 	peers    []donor
 	// empty is set if the segment had no records when the pull began.
 	empty bool
-	// discovering is set once Discover was requested, and found once it was answered.
+	// discovering is set once the list of peers was requested, and found once it has arrived.
 	discovering, found bool
 
 	from    Peer // the peer that supplies the records or the list of changed leaves
@@ -101,7 +100,7 @@ type Machine struct {
 	cut      block.LSN
 	rounds   int
 	inFlight int // leaves requested but not yet on disk
-	// abandoned is set once no more blocks are copied, because replaying records supplies the rest.
+	// abandoned is set once the machine has given up copying blocks, and will replay records instead.
 	abandoned bool
 
 	err     error
@@ -139,9 +138,8 @@ func (m *Machine) usable(p Peer) bool {
 	return d.reported && d.Usable && (!d.failed || mutant.On(mutant.RetryFailedPeer))
 }
 
-// unknown is the placeholder for an LSN that is not known yet: a peer's Readable before the peer
-// was queried, Machine.cut before any leaf or list has arrived, and Machine.diverged before any
-// record has arrived.
+// unknown stands for an LSN that is not known yet, because the peer's reply that determines it has
+// not arrived. It is greater than every real LSN.
 const unknown = ^block.LSN(0)
 
 // discover requests the list of peers, at most once.

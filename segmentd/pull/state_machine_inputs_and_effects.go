@@ -9,27 +9,27 @@ type InputKind uint8
 
 // The inputs of a Machine.
 const (
-	// Begin starts a pull up to UpTo. Peers is the number of peers that the caller knows: 0, or 1
-	// if the writer has named a peer that has everything up to UpTo. SCL and Floor (the oldest
-	// readable LSN) are this segment's. Mixed is set if an earlier pull copied only some of the
-	// changed blocks.
+	// Begin starts a catch-up to the LSN in Input.UpTo. Peers is 1 if the gateway has named a peer
+	// that has all those records, and otherwise 0. SCL and Floor are this segment's newest gap-free
+	// and oldest readable LSN. Mixed is set if an earlier catch-up copied only some of the changed
+	// blocks.
 	Begin InputKind = iota + 1
-	// Found reports that there are Peers peers. The peer from Begin, if any, is the first. The
-	// caller must ask each peer for its log position, and follow up with Stands or Lost.
+	// Found answers Discover with the number of peers, in Input.Peers. A peer passed to Begin is
+	// number 0. The caller must ask each for its log position, and report that with Stands or Lost.
 	Found
 	// Stands reports the log position of Peer, in Stand.
 	Stands
-	// Page reports records from Peer. Prev is the predecessor of the first record, and Last is the
-	// last record, or 0 if there were none. Own is the highest record on this segment's chain that
-	// is not above Prev.
+	// Page reports a batch of records from Input.Peer. Prev is the LSN that precedes the first, and
+	// Last is the LSN of the last, or 0 if there were none. Own is the highest LSN at or below Prev in
+	// this segment's own log.
 	Page
 	// Saved reports that a page is on disk, and the resulting SCL. It follows each Page that had
 	// records, even if they do not continue this segment's log.
 	Saved
 	// Gone reports that the log of Peer does not reach back far enough.
 	Gone
-	// Begun reports that the log is ready for copied blocks. It needs the leaves (2 MiB block
-	// ranges) that changed after Since.
+	// Begun reports that this segment's log is ready to store blocks copied from peers. The segment
+	// needs the block ranges that changed after the LSN in Input.Since.
 	Begun
 	// Marks reports a list of changed leaves from Peer, as of LSN Cut. If More is set, the list
 	// continues at block Next.
@@ -176,8 +176,8 @@ func (m *Machine) handleLost(in *Input) {
 	d.reported, d.failed = true, true
 }
 
-// noBlock is the Block of a Lost input whose request was not for a leaf.
+// noBlock is Input.Block when a peer is Lost during a request that was not for a block range.
 const noBlock = ^block.Index(0)
 
-// LostPeer returns a Lost input for a request that was not for a leaf.
+// LostPeer returns the input for peer p failing a request other than one for a block range.
 func LostPeer(p Peer) Input { return Input{Kind: Lost, Peer: p, Block: noBlock} }

@@ -118,8 +118,8 @@ func MemberIn(config []byte) block.MembershipEpoch {
 	return block.MembershipEpoch(binary.LittleEndian.Uint32(config[40:]))
 }
 
-// NewMeta returns the configuration of a segment that is created by a message with identity id.
-// Born is the epoch of that message.
+// NewMeta returns the configuration of a new segment, taken from the header id of the message that
+// creates it.
 func NewMeta(id *wire.Identity) Meta {
 	return Meta{Cluster: id.Cluster, Volume: id.Volume, PG: id.PG, Member: id.Member, Born: id.Epoch}
 }

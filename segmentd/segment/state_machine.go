@@ -21,8 +21,8 @@ type Core struct {
 	unsure bool
 	// damaged is set if the log may have lost acknowledged records.
 	damaged bool
-	// writerConn is the newest connection over which the writer of the promised epoch has joined. It
-	// is 0 if there has been no JOIN since the start, or since the epoch rose.
+	// writerConn is the newest connection over which the current gateway has sent a JOIN. It is 0 if
+	// no JOIN has arrived since the daemon started or the volume epoch last rose.
 	writerConn Connection
 }
 
@@ -73,9 +73,9 @@ type Verdict struct {
 	Meta *Meta
 }
 
-// Hears returns a refusal if the gateway has joined over a newer connection than from, and nil
-// otherwise. The older connection then belongs to a clone with the same epoch, which would assign
-// the same LSNs (D11).
+// Hears returns nil if a gateway's message may be accepted on connection from. It returns a refusal
+// if a JOIN with the same epoch has arrived on a newer connection. The two senders may be clones of
+// one gateway, such as copies of a VM, and would assign the same LSNs (D11).
 func (c *Core) Hears(id *wire.Identity, from Connection) *wire.Refuse {
 	if id.Epoch != c.promised || from >= c.writerConn || mutant.On(mutant.OldConnectionAccepted) {
 		return nil
@@ -110,10 +110,10 @@ func (c *Core) Admit(id *wire.Identity) Verdict {
 	return v
 }
 
-// AdmitBare decides on a message without records: JOIN or PING. Its reply relies only on the
-// promised epoch. durable is the promised epoch that is on disk. If an earlier message has raised
-// the epoch and that is not durable yet, the epoch is logged again, so that this reply also waits
-// until it is durable (R2).
+// AdmitBare is Admit for a message without records: JOIN or PING. durable is the highest volume
+// epoch that the segment has on disk. If the message's epoch is higher, the caller is told to log
+// it, even if an earlier message already did, so that this reply too waits until the epoch is
+// durable (R2).
 func (c *Core) AdmitBare(id *wire.Identity, durable block.VolumeEpoch) Verdict {
 	v := c.Admit(id)
 	if v.Refuse == nil && durable < id.Epoch && !mutant.On(mutant.VolatilePromise) {
@@ -125,9 +125,9 @@ func (c *Core) AdmitBare(id *wire.Identity, durable block.VolumeEpoch) Verdict {
 	return v
 }
 
-// AdmitJoined decides on a writer's message that adds nothing to the log: CATCHUP or MEND. The
-// segment adopts no epochs from such a message, because they would not be durable. So the sender
-// must already have joined, under the membership epoch that it quotes.
+// AdmitJoined decides on a gateway's CATCHUP or MEND (block repair). The segment cannot adopt a
+// newer epoch from such a message, because it would not log that epoch. So the segment must already
+// know both the sender's volume epoch and its membership epoch.
 func (c *Core) AdmitJoined(id *wire.Identity) *wire.Refuse {
 	if r := c.AdmitRead(id); r != nil {
 		return r
@@ -210,16 +210,15 @@ func (c *Core) Reassure(current block.VolumeEpoch) block.VolumeEpoch {
 	return current
 }
 
-// Complete clears the damaged state if the segment has caught up. committed is the LSN that the
-// writer of the promised epoch has on a write quorum, and scl is the segment's SCL. Both must have
-// been learned after the damage was found. Complete returns true once, when the state is cleared,
-// and the caller must log that.
+// Complete clears the damaged state if the segment has caught up: its gap-free log, which ends at
+// scl, has reached committed, the LSN that the current gateway has on a write quorum. Both LSNs
+// must have been learned after the damage was found. Complete returns true once, when it clears the
+// state, and the caller must log that.
 //
 // This is safe for any record that the segment acknowledged and then lost. If the record is at or
-// below committed, the segment has it again once scl has reached committed. If it is above, the
-// writer no longer relies on that acknowledgement, because it has since asked for the segment's
-// position again. A JOIN carries no committed LSN for this reason: when the writer sends it, the
-// writer has not yet received the new position.
+// below committed, the segment has it again. If it is above, the gateway no longer relies on that
+// acknowledgement, because it has since asked for the segment's position again with a JOIN. The
+// JOIN itself carries no committed LSN, which might still rest on the lost acknowledgement.
 func (c *Core) Complete(epoch block.VolumeEpoch, committed, scl block.LSN) bool {
 	if c.damaged && mutant.On(mutant.DamageForgotten) {
 		c.damaged, c.meta.Doubtful = false, false
@@ -256,7 +255,7 @@ func (c *Core) Keep(card Card) bool {
 // Log is the state of a segment's log at the time of a reply.
 type Log struct {
 	SCL, Floor, Head block.LSN
-	// Unlinked counts the records above Floor whose chain of predecessors still has a gap.
+	// Unlinked counts the records above Floor that are stored but follow a gap in the log.
 	Unlinked int
 	// Member is the membership epoch of the last configuration in the log.
 	Member block.MembershipEpoch
@@ -264,14 +263,14 @@ type Log struct {
 	Full bool
 }
 
-// Answer returns the ack that reports the segment's position to the writer whose epoch is to (R6).
-// The caller must first wait until everything to be acknowledged is durable. The state in log must
-// be durable too, including the membership epoch, because a membership change finishes once
-// segments report that epoch (R26).
+// Answer returns the ack that reports the segment's log position to a gateway (R6). to is that
+// gateway's epoch. The caller must first wait until everything to be acknowledged is durable. The
+// state in log must be durable too, including the membership epoch, because a membership change
+// finishes once segments report that epoch (R26).
 //
-// If a higher epoch has been promised in the meantime, Answer returns a refusal instead. The
-// successor's fence follows this writer's records in the log, so the successor's recovery decides
-// their fate. This writer must not count them toward a quorum (trap T4).
+// If a newer gateway has fenced the segment meanwhile, Answer returns a refusal instead. The new
+// gateway's recovery decides whether the old gateway's last records survive, so the old gateway
+// must not count them toward a quorum (trap T4).
 func (c *Core) Answer(to block.VolumeEpoch, log Log, stamp wire.Stamp, catchingUp bool) (wire.Ack, *wire.Refuse) {
 	if to < c.promised && !mutant.On(mutant.FenceBeforeSync) {
 		return wire.Ack{}, c.fenced(to)
@@ -300,12 +299,12 @@ func (c *Core) Answer(to block.VolumeEpoch, log Log, stamp wire.Stamp, catchingU
 	return a, nil
 }
 
-// FloorFor returns the LSN to which a segment may advance its floor (its oldest readable LSN), or 0
-// if it may not. Both the writer's floor and the segment's SCL must be from the writer's epoch,
-// which proves that the segment's log follows that writer's history. The result is then the
-// writer's floor (R13) or, if the segment lags behind that floor, its SCL. Everything that such a
-// segment has is committed. It must be able to discard old versions, or a full disk would have no
-// room for the records that it lacks.
+// FloorFor returns the LSN to which a segment may advance its floor (oldest readable LSN), or 0.
+// floor is the value that the gateway allows (R13), and scl is the end of the segment's gap-free
+// log. Both must be from the gateway's epoch, which proves that the log follows that gateway's
+// history. The result is the lower of the two. A lagging segment thus advances to scl, which is
+// committed. It must be able to discard old block versions, or a full disk would have no room for
+// the records that it lacks.
 func FloorFor(epoch block.VolumeEpoch, floor, scl block.LSN) block.LSN {
 	switch {
 	case floor == 0 || floor.Epoch() != epoch || scl.Epoch() != epoch:

@@ -83,11 +83,12 @@ func parseKeys(b []byte) (keys []block.DataKey) {
 // next key. A key rotation therefore adds only a few bytes, regardless of the number of holders.
 // The metadata service can also drop the oldest keys without having any key itself (E8).
 
-// zeroNonce is an all-zero nonce. That is safe because each link is encrypted with its own key.
+// zeroNonce is the nonce with which a volume's old data keys are encrypted for storage. A fixed
+// nonce is safe because each is encrypted under a key that is used for nothing else.
 var zeroNonce [12]byte
 
-// linkCipher returns the cipher that encrypts the data key with the given number under next. The cipher
-// is used for nothing else.
+// linkCipher returns the cipher with which an old data key, identified by number, is stored. Its
+// key is derived from next, the data key that replaced the old one, and is used for nothing else.
 func linkCipher(volume block.VolumeID, number block.KeyNumber, next block.DataKey) (cipher.AEAD, error) {
 	b, err := cipherFor(next, fmt.Sprintf("data key %d of volume %v", number, volume))
 	if err != nil {
@@ -140,8 +141,8 @@ func openLink(volume block.VolumeID, k *metadata.Keys, i int, next block.DataKey
 // (its origin), which is encrypted with the source's data keys. So the new volume's record stores those
 // keys too, encrypted with its own newest data key, for any of its key holders to use (K19).
 
-// originVersion is the first byte of the plaintext. It is followed, for each volume, by the count
-// of its keys (1 byte) and its key set.
+// originVersion is the format version, and first byte, of the keys that a clone stores for its
+// source volumes. For each source there follow the number of keys (1 byte) and its encoded keys.
 const originVersion = 1
 
 // originCipher returns the cipher that encrypts the data keys of the backup that a volume was

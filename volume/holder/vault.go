@@ -68,7 +68,7 @@ type vaultReply struct {
 	}
 }
 
-// vaultData has the fields of the transit engine, and those of a token.
+// vaultData is the data in a Vault reply, to either a transit (encryption) call or a token lookup.
 type vaultData struct {
 	Ciphertext, Plaintext string
 

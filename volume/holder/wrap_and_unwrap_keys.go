@@ -253,13 +253,13 @@ type LeftOut struct {
 	Why    error
 }
 
-// Inherit returns the key record for a new volume that is created from v. The new volume has the
-// same holders but its own data key, because the two volumes would otherwise use the same nonces
-// (E2). It also gets v's keys, so that it can read the data that it has not copied yet. keys is the
-// result of Unlock.
+// Inherit returns the key record for a clone or restore of v. The new volume has the same key
+// holders but its own data key, because the two volumes would otherwise use the same nonces (E2).
+// It also gets v's data keys, passed in keys, to read the data that it has not copied yet.
 //
-// A passphrase that is not among secrets is left out. If gone is set, v has been permanently
-// deleted, and unreachable holders are left out too, because they can no longer be removed from v.
+// A passphrase that is not among secrets is left out of the new record. An unreachable holder is an
+// error, unless gone is set: v was permanently deleted, so the operator can no longer remove that
+// holder from v, and it is left out too.
 //
 // Error kinds: those of Holder; Mismatch (a holder was added without knowledge of the keys).
 func Inherit(ctx context.Context, to block.VolumeID, v *metadata.Volume, keys []block.DataKey, secrets []Holder, gone bool) (*metadata.Keys, []LeftOut, error) {
@@ -272,8 +272,8 @@ type Unlocked struct {
 	Keys   []block.DataKey
 }
 
-// InheritFor is like Inherit, for a new volume that gets its data from origin and its key holders
-// from another volume, holders. gone applies to holders. InheritFor is for use within this module.
+// InheritFor is like Inherit, but copies the data keys from the volume origin and the key holders
+// from the volume holders. gone says that the latter was deleted. It is for use within this module.
 func InheritFor(ctx context.Context, to block.VolumeID, origin, holders Unlocked, secrets []Holder, gone bool) (*metadata.Keys, []LeftOut, error) {
 	v, keys := holders.Volume, holders.Keys
 	own := []block.DataKey{newKey(0)}

@@ -25,15 +25,14 @@ func (m *Machine) votes(pass func(*member) bool) quorum.Votes {
 	return v
 }
 
-// HasRoom reports whether new data is accepted: the members that are not full, whether up or down,
-// form a write quorum.
+// HasRoom reports whether the group accepts new data: the copies whose disks are not full,
+// reachable or not, are enough for a write quorum.
 func (m *Machine) HasRoom() bool {
 	full := m.votes(func(mb *member) bool { return mb.full })
 	return full == 0 || m.cfg.Quorum.Writes(m.votes(func(mb *member) bool { return !mb.full }))
 }
 
-// WantsRoom reports whether lack of space is what prevents a write quorum: there would be one if
-// the full members counted.
+// WantsRoom reports whether full disks are the reason why the group has no write quorum.
 func (m *Machine) WantsRoom() bool {
 	if !m.HasRoom() || m.starved() {
 		return true

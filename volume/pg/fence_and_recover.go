@@ -72,10 +72,10 @@ func (m *Machine) tryRecover(now Time) {
 	}
 }
 
-// AbandonPlacement stops a group from opening until it is given a newer configuration, which may
-// then have entirely different members (L6). That is possible only if this writer created the group
-// and has sent it no record, so that no copy holds data. It reports whether this call stopped the
-// opening.
+// AbandonPlacement stops a new group from opening on its current nodes, so that the metadata
+// service can choose others (L6). The group then waits for a newer configuration. This is possible
+// only if this gateway created the group and has sent it no record, so that no copy holds data. It
+// reports whether this call stopped the opening.
 func (m *Machine) AbandonPlacement() bool {
 	if !m.cfg.Fresh || m.phase > Fencing || m.abandoned {
 		return false
@@ -84,9 +84,9 @@ func (m *Machine) AbandonPlacement() bool {
 	return true
 }
 
-// SettleFor relaxes the conditions for opening the group. It lowers Config.Reached, the LSN that
-// recovery must reach (D14), and Config.GivenUp, the epoch up to which all members must be fenced
-// (R30). It takes effect at the next step.
+// SettleFor relaxes the conditions for opening the group, after an operator has waived them.
+// Recovery then needs to find the log only up to lsn (D14), and to fence every copy only against
+// gateways of epochs up to givenUp (R30). It takes effect at the next step.
 func (m *Machine) SettleFor(lsn block.LSN, givenUp block.VolumeEpoch) {
 	m.cfg.Reached, m.cfg.GivenUp = min(m.cfg.Reached, lsn), min(m.cfg.GivenUp, givenUp)
 }
@@ -146,9 +146,9 @@ func (m *Machine) opened(now Time) {
 	m.collect(now)
 }
 
-// waitForFormerWriters decides how long to wait until no former gateway can serve reads (R14). That
-// includes one that a fence cannot stop, because it treats the group as never written or reads from a
-// segment that has left the group (protocol §2.4).
+// waitForFormerWriters sets how long writes must wait for the read leases of former gateways to
+// expire (R14). Fencing every copy usually avoids the wait, but does not stop a gateway that thinks
+// that the group was never written, or that reads from a removed copy (protocol §2.4).
 func (m *Machine) waitForFormerWriters(now Time) {
 	m.strictWaitUntil = m.cfg.EmptyUntil
 	if m.recoveryPoint == 0 {
@@ -172,9 +172,9 @@ func (m *Machine) waitForFormerWriters(now Time) {
 	}
 }
 
-// formerLeasesExpired reports whether writes may be answered, because no former gateway can still read
-// (R14). The wait ends early once all members are fenced, except for strictWaitUntil: that is for
-// gateways that would contact none of the members.
+// formerLeasesExpired reports whether writes may be acknowledged, because no former gateway can
+// still serve reads (R14). Fencing all copies ends the wait early, but not before strictWaitUntil,
+// which covers gateways that would contact none of these copies.
 func (m *Machine) formerLeasesExpired(now Time) bool {
 	if now < m.strictWaitUntil || now < m.leaseWaitUntil && !m.cfg.Quorum.All(m.fenced) {
 		return false
@@ -205,8 +205,8 @@ func (m *Machine) answer(from, to block.LSN) {
 	}
 }
 
-// trim frees the records that all members have. While the ring is over its limit, it also frees
-// other committed records.
+// trim frees the in-memory records that all copies and the backup have. While the buffer is over
+// its limit, it also frees committed records that some of them lack.
 func (m *Machine) trim() {
 	if m.leaseWaitUntil != 0 {
 		return // the records have not been answered yet

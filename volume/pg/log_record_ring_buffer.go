@@ -131,8 +131,8 @@ func (m *Machine) BackupBehind() bool { return m.evicted > m.saved }
 // the group. ok is false until the group is open.
 func (m *Machine) Recovered() (end block.LSN, ok bool) { return m.recoveryPoint, m.phase == Open }
 
-// ToSave returns the committed records in (after, upTo], and whether they are still in memory. The
-// records are valid until the next step. The caller must follow up with a Saved input.
+// ToSave returns the committed records in (after, upTo] for the backup. linked is false if they are
+// no longer in memory. They are valid until the next Step, and the caller must pass a Saved input.
 func (m *Machine) ToSave(after, upTo block.LSN) (records []*Record, linked bool) {
 	if mutant.On(mutant.RestorePointLate) {
 		upTo = m.committed

@@ -48,8 +48,8 @@ type member struct {
 	// noSpaceSince is the time since which the member has refused data for lack of space without
 	// making progress, or 0.
 	noSpaceSince Time
-	// acked is how many bytes of the group's log the member has acknowledged, counted like Record.end.
-	// It is a lower bound if the record at scl is no longer in memory.
+	// acked is the member's acknowledged position as a byte offset in this gateway's records for the
+	// group. It is a lower bound if the last acknowledged record is no longer in memory.
 	acked block.ByteCount
 
 	lastAnswered Time      // send time of the newest message that it answered (R14)
@@ -70,9 +70,9 @@ type MemberStatus struct {
 	Reason  string
 	SCL     block.LSN
 	Damaged bool
-	// WentBack means that the member's disk was rolled back and its node does not know yet (D6).
-	// Such a member is also Damaged. WentBack is false for a member that has not rejoined yet,
-	// because its node may have restarted and found out.
+	// WentBack means that the member has lost writes that it acknowledged, so its disk was rolled
+	// back, and its daemon does not know yet (D6). Damaged is then set too. WentBack is false while
+	// the member is reconnecting, because its daemon may have restarted and found out.
 	WentBack bool
 	// Lag is the number of bytes of records that the member has not acknowledged, counting only
 	// records that the writer still has in memory. LagRecords is the number of those records.
@@ -205,9 +205,9 @@ func (m *Machine) sclOf(i quorum.Member) block.LSN {
 	return 0
 }
 
-// has reports whether member i is certain to have every record up to lsn. A high SCL alone does not
-// prove that, because the member may hold a former writer's records that were not recovered. So the
-// member must also have this writer's EPOCH_OPEN, or have reported the recovery point.
+// has reports whether member i is certain to have every record up to lsn. A long log alone does not
+// prove that, because it may end in a former gateway's records that recovery discarded. So the
+// member must also have this gateway's first record, or the log that recovery chose.
 func (m *Machine) has(i quorum.Member, lsn block.LSN) bool {
 	scl := m.members[i].scl
 	return scl >= lsn && (scl >= m.openLSN || m.donors.Has(i))

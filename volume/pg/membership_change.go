@@ -22,12 +22,12 @@ import (
 // A change may be canceled while the group is opening, and the machine handles that. Reopening the
 // volume instead would be simpler to prove correct, but would close all groups because of one.
 
-// MayReconfigure reports whether the machine can adopt next now. Normally the group must be open,
-// and no earlier writer may still be able to read from a segment that next removes (R14).
+// MayReconfigure reports whether the group can switch to the membership next now. Normally it must
+// be open, and no former gateway may still be able to read from a segment that next removes (R14).
 //
-// A group that is not yet open accepts only the cancellation of its membership change, after which
-// only the old set remains. It accepts that because it may be unable to open with both sets
-// (protocol §2.7). After AbandonPlacement it accepts any newer configuration.
+// A group that is not yet open may only cancel its membership change and return to the old set of
+// copies, because it may be unable to reach a quorum of both the old and the new set (protocol
+// §2.7). After AbandonPlacement it accepts any newer configuration.
 func (m *Machine) MayReconfigure(next *quorum.Config) bool {
 	return m.LeaseSettled() || m.notOpen() && (m.cfg.Quorum.TakenBack(next) || m.abandoned && next.Epoch > m.cfg.Quorum.Epoch)
 }
@@ -36,11 +36,11 @@ func (m *Machine) MayReconfigure(next *quorum.Config) bool {
 type Change struct {
 	// Joint is true while the old and the new quorum set are both in force.
 	Joint bool
-	// Point is the LSN that the new set must reach before the old set is dropped (P* of rule R26),
-	// or 0 while it is unknown.
+	// Point is the LSN that the new set of copies must reach before the old set is dropped (R26), or 0
+	// while it is unknown.
 	Point block.LSN
-	// Caught is true if all joining members have every record up to Point, but the metadata service
-	// has not yet marked them all as hydrated (holding all the data).
+	// Caught is true if all new copies have caught up to the LSN in Point, but the metadata service
+	// has not yet recorded that they hold all the data.
 	Caught bool
 	// MayFinish is true if the old set may be dropped.
 	MayFinish bool
@@ -58,8 +58,8 @@ func (m *Machine) Change() Change {
 	return c
 }
 
-// newSetAnswers reports whether a write quorum of the new set has installed the change and is still
-// connected. An SCL alone may be from a member that has failed since (R26).
+// newSetAnswers reports whether a write quorum of the new set of copies has stored the membership
+// change and is still connected. A copy that has caught up may have failed since (R26).
 func (m *Machine) newSetAnswers() bool {
 	next, answering := m.cfg.Quorum.Sets[1], 0
 	for _, i := range next.Members {
@@ -77,7 +77,7 @@ func (m *Machine) reconfigure(now Time, next *quorum.Config) {
 		return
 	}
 	if m.notOpen() {
-		// An earlier writer may still read from the members that leave, fenced or not.
+		// A former gateway may still read from the removed copies, so its lease must expire first.
 		m.cfg.Departed = m.cfg.Departed || !mutant.On(mutant.NoWaitAfterCancel)
 	}
 	before := m.cfg.Quorum
@@ -110,8 +110,8 @@ func (m *Machine) noteInstalled(i quorum.Member, a *wire.Ack) {
 	}
 	m.installed = m.installed.Add(i)
 	if m.syncPoint == 0 && m.phase == Open && q.OldSettled(m.installed) {
-		// A damaged disk may have lost records that it had acknowledged, so the highest committed LSN
-		// can be above what the members report.
+		// Never go below the committed LSN. The members may report less, if a damaged disk has lost
+		// records that it had acknowledged.
 		m.syncPoint = max(q.SyncPoint(m.installed, m.sclOf), m.committed)
 	}
 }

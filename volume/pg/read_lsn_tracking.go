@@ -61,8 +61,8 @@ func (m *Machine) BeginRead(now, confirmed Time) (at block.LSN, fx *Effects, ok 
 	return m.BeginReadSince(now, now, confirmed)
 }
 
-// BeginReadSince is BeginRead for a read that the gateway received at began and that may have
-// waited since. See [Machine.MayReturnSince].
+// BeginReadSince is like BeginRead for a read that arrived at time began. Such a read needs no
+// lease if this gateway's epoch has been confirmed since then (see [Machine.MayReturnSince]).
 func (m *Machine) BeginReadSince(began, now, confirmed Time) (at block.LSN, fx *Effects, ok bool) {
 	m.fx.reset()
 	m.lastActive = now

@@ -19,9 +19,9 @@ func (m *Machine) send(now Time, s Send) {
 	mb := &m.members[s.Member]
 	mb.lastSent = now
 	if s.Kind == SendJoin {
-		// Until the reply arrives, the commit point still relies on what the member acknowledged
-		// earlier, which it may have lost. So the member must not use the commit point to judge
-		// whether it is complete (see segment.Core.Complete).
+		// A JOIN omits the committed LSN. That LSN may rest on acknowledgements for records that this
+		// member has since lost, so the member must not use it to decide that it has caught up (see
+		// segment.Core.Complete).
 		s.Progress.Floor, s.Progress.Committed = 0, 0
 		mb.joinStamp = m.stamp
 	}
@@ -44,7 +44,7 @@ func (m *Machine) join(now Time, i quorum.Member) {
 	}
 }
 
-// resync decides whether member i can be streamed to or must catch up first.
+// resync handles an ack: it sends member i the next records, or has it catch up from a peer first.
 func (m *Machine) resync(now Time, i quorum.Member, a *wire.Ack, joined bool) {
 	mb := &m.members[i]
 	if mb.state == Streaming && !joined {
@@ -56,9 +56,9 @@ func (m *Machine) resync(now Time, i quorum.Member, a *wire.Ack, joined bool) {
 		return
 	}
 	k, links := m.ring.linksTo(mb.scl, m.tail)
-	// A member whose log has a former writer's records beyond the LSN from which we continue may still
-	// have that LSN itself, so offer it our first record, EPOCH_OPEN. If it lacks that record's
-	// predecessor, its replies report Gap from then on and it catches up.
+	// This member's log may extend past the recovery point, with a former gateway's discarded records.
+	// It may still contain the recovery point itself, so try sending it our first record, EPOCH_OPEN.
+	// If it does not, the member reports a gap and then catches up from a peer.
 	mayLink := joined && !a.Gap && mb.scl > m.recoveryPoint && mb.scl.Epoch() < m.cfg.Epoch &&
 		m.ring.len() > 0 && m.ring.at(0).LSN == m.openLSN
 	switch {
@@ -183,10 +183,9 @@ func (m *Machine) streamUpTo(now Time, i quorum.Member, allowance block.ByteCoun
 	return sent
 }
 
-// window returns the byte position, comparable to Record.end, up to which mb may be sent records.
-// That is SendWindow beyond what mb has acknowledged. If the ring no longer holds the member's
-// position, the last known value of mb.acked is used, and the window may stay closed until the
-// records in flight are acknowledged.
+// window returns the byte offset in the group's records (see Record.end) up to which mb may be sent
+// data: SendWindow beyond what it has acknowledged. If its last acknowledged record is no longer in
+// memory, an earlier offset is used, so sending may pause until more acks arrive.
 func (m *Machine) window(mb *member) block.ByteCount {
 	k := m.ring.firstAfter(mb.scl)
 	switch {
@@ -214,7 +213,7 @@ type Links interface {
 // complete (L5).
 const CompleteWithin = 5 * time.Second
 
-// unlimited is how many bytes a machine without Links may send to a member.
+// unlimited is the send allowance when flow control is off, because Config.Links is nil.
 const unlimited = block.ByteCount(1 << 62)
 
 // allowance returns how many bytes member i may be sent now, without queueing for its turn on the
@@ -278,9 +277,8 @@ type commitSample struct {
 
 const sampleInterval = CompleteWithin / 10
 
-// note records the highest committed LSN. awake is when the gateway last resumed from a pause.
-// Earlier samples are dropped, because their acknowledgements may have arrived while the gateway
-// was not running.
+// note samples the highest committed LSN. awake is when the gateway last resumed from a pause. It
+// drops samples from before then: acks may have waited unread, and members would wrongly look late.
 func (h *commitHistory) note(now, awake Time, committed block.LSN) {
 	old := 0
 	for _, sample := range h.recent {

@@ -66,11 +66,11 @@ type Record struct {
 	// Owner is set by the caller to the request that waits for the record. The machine does not use
 	// it.
 	Owner any
-	// Over means that the record overwrites existing blocks, so it needs no additional space in the
-	// long run.
+	// Over means that the record overwrites existing blocks. It is accepted even if the disks are
+	// full, because garbage collection reclaims the old versions.
 	Over bool
-	// Roomless means that the record Failed for lack of space and was not given an LSN. It may be
-	// issued again with Over set.
+	// Roomless means that the record was rejected, without an LSN, because the disks are full. If it
+	// only overwrites existing blocks, the caller may issue it again with Over set.
 	Roomless bool
 
 	issued Time            // reading of the timeoutClock
@@ -99,12 +99,12 @@ type Config struct {
 	// Clean means that the previous writer shut down cleanly, so the opening need not wait for its
 	// read lease to expire (R14).
 	Clean bool
-	// Reached is the lowest acceptable recovery point. It is an LSN that a member is known to have
-	// reached, for example when lost metadata was recovered (D14).
+	// Reached is an LSN that recovery must find in some copy's log before the group may open. It is
+	// set when a copy is known to have reached it, as after a recovery of lost metadata (D14).
 	Reached block.LSN
-	// GivenUp is the highest epoch whose writer may have counted copies that have since been
-	// declared lost. Such a writer may still form a write quorum with those copies. Zero means that
-	// there is no such epoch (R30).
+	// GivenUp is the highest epoch whose gateway may have written to copies that have since been
+	// declared lost, or 0. If those copies return, that gateway could still form a write quorum with
+	// them, so recovery must fence it on all members (R30).
 	GivenUp block.VolumeEpoch
 	// Hold is how long a write waits for a quorum before it fails (B5).
 	Hold time.Duration
@@ -143,7 +143,7 @@ type Machine struct {
 	donors  quorum.Votes // members whose log reached the recovery point
 	now     Time         // time of the last step
 
-	// What is sent to the members.
+	// The reads in progress, and the outgoing messages.
 	reads readPoints
 	stamp Time    // stamp of the last message; stamps strictly increase
 	fx    Effects // the result of the current step
@@ -158,7 +158,7 @@ type Machine struct {
 
 	fencedAt       Time // when a write quorum first answered the fence
 	leaseWaitUntil Time // no write is answered and no read begins before this; 0 means no wait (R14)
-	// strictWaitUntil is like leaseWaitUntil, but applies even if all members are fenced.
+	// strictWaitUntil is the part of the wait for old read leases that fencing cannot shorten.
 	strictWaitUntil Time
 	stuckAt         Time // since when no usable member has had the recovery point
 	lastActive      Time // time of the last client request
@@ -307,8 +307,8 @@ const (
 	SendCatchUp
 )
 
-// Send is a message for one member. Every kind carries Progress. In a Join, only Progress.Stamp is
-// set.
+// Send is a message for one member. Progress carries the group's committed and oldest readable
+// LSNs, which are zero in a Join, and the send time.
 type Send struct {
 	Kind     SendKind
 	Member   quorum.Member
@@ -333,7 +333,7 @@ type Effects struct {
 	Free []*Record
 	// Opened is true if the group has just opened.
 	Opened bool
-	// Readable is true if reads that BeginRead refused may be retried.
+	// Readable is true if the group may now serve reads, so the caller should retry waiting ones.
 	Readable bool
 	// Fenced, if not zero, is the epoch of a successor that has taken over the volume. The machine
 	// is then dead (R3).
@@ -347,7 +347,7 @@ type Effects struct {
 	// Waits lists the members that have unsent records and whose connections are full. The caller
 	// must later pass a Turn input for each, unless its connection goes Down first (L1).
 	Waits quorum.Votes
-	// Sent is how many bytes were sent for a Turn input. It may exceed Input.Bytes by one record.
+	// Sent is how many bytes a member's Turn to send used. It may exceed Input.Bytes by one record.
 	Sent block.ByteCount
 	// Owed reports, after a Ping input, that a reply from the member is expected.
 	Owed bool

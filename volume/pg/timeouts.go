@@ -43,7 +43,7 @@ func (m *Machine) tickMember(now Time, i quorum.Member) {
 		return
 	}
 	installs := m.cfg.Quorum.Joint() && !m.installed.Has(i)
-	// Keep pinging a full or damaged member with the group's progress until it recovers.
+	// Keep pinging a full or damaged member: it needs the LSNs in the pings to recover.
 	unhealthy := (mb.full || mb.damaged) && now-mb.lastSent >= RetryEvery
 	if installs || now-m.lastActive < ActiveFor || mb.sentFloor < m.Floor() || unhealthy {
 		m.send(now, Send{Kind: SendPing, Member: i})
@@ -117,7 +117,7 @@ type timeoutClock struct {
 
 func (c *timeoutClock) read(now Time) Time { return now - c.paused }
 
-// since returns how long a record has waited, given the clock's reading when it was issued.
+// since returns how long a record has waited for a quorum. issued is c.read as of its issue.
 func (c *timeoutClock) since(now, issued Time) Time { return c.read(now) - max(issued, c.from) }
 
 // noteProgress updates the clock that times out writes, and the history that detects late members.
@@ -163,8 +163,8 @@ func (m *Machine) Queued() bool {
 	return !m.cfg.Quorum.Writes(sent) && m.cfg.Quorum.Writes(sent|waiting)
 }
 
-// Committing reports whether the group is open and makes progress: none of its uncommitted
-// records has exceeded the I/O timeout or, if there are none, the last commit was within it.
+// Committing reports whether the group is open and its writes are not stuck: the oldest uncommitted
+// record has not timed out or, if there is none, the last commit was within the I/O timeout.
 func (m *Machine) Committing() bool {
 	if m.phase != Open {
 		return false

@@ -149,10 +149,9 @@ func (c *Config) Joining() (v Votes) {
 	return v
 }
 
-// OldSettled reports whether no writer can acknowledge a write with the old quorum set alone
-// anymore (R26). installed holds the members that have stored this configuration, and so refuse
-// lower membership epochs. The result is true once the other members of the old set are too few for
-// a write quorum.
+// OldSettled reports whether, during a membership change, no write can commit on the old set of
+// copies alone anymore (R26). That is so once the old copies that have not stored the change are
+// too few for a write quorum. installed holds those that have, and so refuse the old membership.
 func (c *Config) OldSettled(installed Votes) bool {
 	old := c.Sets[0]
 	return len(old.Members)-installed.in(old) < old.Write || mutant.On(mutant.SyncPointBeforeInstall)
@@ -171,8 +170,8 @@ func (c *Config) SyncPoint(installed Votes, scl func(Member) block.LSN) (p block
 	return p
 }
 
-// Caught reports whether all joining members have every record up to p. They may then be marked
-// hydrated, after which recovery may rely on their data (R25).
+// Caught reports whether all copies that a membership change adds have every record up to p. They
+// may then be marked hydrated (fully rebuilt), after which recovery may rely on their data (R25).
 func (c *Config) Caught(p block.LSN, scl func(Member) block.LSN) bool {
 	joining := c.Joining()
 	for _, m := range c.Sets[1].Members {
@@ -183,10 +182,10 @@ func (c *Config) Caught(p block.LSN, scl func(Member) block.LSN) bool {
 	return true
 }
 
-// MayFinish reports whether the old set may be dropped (R26). That requires a write quorum of the
-// new set to have every record up to p, and all joining members to be marked hydrated. If no member
-// joins (R29), the first condition is enough: everything that the old set acknowledged alone is
-// then on a write quorum of the new set.
+// MayFinish reports whether a membership change may drop the old set of copies (R26). p covers
+// every write that committed on the old set alone. A write quorum of the new set must have every
+// record up to p, and all added copies must be marked as fully rebuilt. A change that only drops a
+// zone adds none (R29).
 func (c *Config) MayFinish(p block.LSN, scl func(Member) block.LSN) bool {
 	next := c.Sets[1]
 	reached := nthLargest(next.Members, next.Write, scl) >= p || mutant.On(mutant.RetireOldSetEarly)

@@ -245,10 +245,10 @@ func Confirmed(now, sent time.Duration) bool {
 	return now < sent+LeaseTerm || mutant.On(mutant.EmptyReadWithoutLease)
 }
 
-// EmptyWaits returns the time until which a former gateway, unaware that a group exists, may still read
-// it as zeroes. The second result applies if the group has never been opened. epoch is the caller's,
-// and born is the epoch in which the group was created. A lease that was confirmed before the caller's
-// epoch began expires by thisOver, and one confirmed before the previous epoch began by lastOver.
+// EmptyWaits returns the time until which a former gateway, unaware that a group exists, may still
+// serve it as zeroes. unopened replaces empty if no gateway has ever opened the group. The group
+// was created in epoch born. Leases granted before the caller's epoch expire by thisOver, and those
+// granted before the previous epoch by lastOver.
 //
 // A gateway that does not know the group must have opened the volume before the group was created,
 // so its epoch is at most born. If its epoch is lower, its lease was last confirmed before born

@@ -28,14 +28,14 @@ type Edits struct {
 	queue  []*Item // waiting changes, in arrival order
 }
 
-// Busy reports whether an edit is in progress.
+// Busy reports whether a partial-block write is in progress.
 func (e *Edits) Busy() bool { return len(e.active) > 0 }
 
 // Len returns the number of active and queued items.
 func (e *Edits) Len() int { return len(e.active) + len(e.queue) }
 
-// Overlaps reports whether a change to a range must wait, because the range overlaps an edit in
-// progress or a queued change.
+// Overlaps reports whether a write to a range must wait, because the range overlaps a partial-block
+// write in progress, or a write that is queued behind one.
 func (e *Edits) Overlaps(first block.Index, n block.Count) bool {
 	return overlapsAny(e.active, first, n) || overlapsAny(e.queue, first, n)
 }
@@ -55,7 +55,7 @@ func overlapsAny(items []*Item, first block.Index, n block.Count) bool {
 // Wait adds i, which overlaps another item, to the end of the queue.
 func (e *Edits) Wait(i *Item) { e.queue = append(e.queue, i) }
 
-// Start begins an edit that overlaps no other item.
+// Start begins the partial-block write i, which must overlap no active or queued write.
 func (e *Edits) Start(i *Item) { e.active = append(e.active, i) }
 
 // Ready appends to the slice the partial-block writes whose blocks should be read now. The group
@@ -100,9 +100,9 @@ func (e *Edits) Next() *Item {
 	return nil
 }
 
-// Expire removes the items that began at or before the given time, and appends them to the slice.
-// No record was issued for them (B5). An edit whose block is being read is skipped, because the
-// read will complete or fail it.
+// Expire removes the timed-out writes, which began at or before the given time, and appends them to
+// the slice to. They never reached the log (B5). A write whose block is being read is skipped,
+// because that read will complete or fail it.
 func (e *Edits) Expire(to []*Item, began time.Duration) []*Item {
 	old := func(i *Item) bool {
 		if i.reading || i.Began > began {

@@ -20,7 +20,7 @@ type (
 	Room = crypt.Scratch
 )
 
-// The released constants.
+// Aliases that keep code written for earlier releases compiling.
 const (
 	MaxCount    = crypt.MaxCount
 	MaxDraw     = crypt.MaxDraw
