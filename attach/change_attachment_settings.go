@@ -26,7 +26,7 @@ type changeRequest struct {
 	reply chan error
 }
 
-// changeResult is the result of a change. at is the index of the gateway that now serves the volume.
+// changeResult is the outcome of a changeRequest. at is the index of the gateway that accepted.
 type changeResult struct {
 	changeRequest
 	at int
@@ -56,8 +56,8 @@ func (k *Supervisor) Change(ctx context.Context, to Settings) error {
 	}
 }
 
-// tryChange tries to connect to the newly requested gateways, in order. The current gateway needs
-// no new connection, unless the I/O timeout changes.
+// tryChange tries to connect to the gateways in the new settings, in order. If it comes to the
+// gateway in use, it keeps that connection, unless the I/O timeout changes.
 func (k *Supervisor) tryChange(ctx context.Context, c changeRequest) {
 	current, timeout := greet.Address(k.Status().Gateway), k.cfg.Patience
 	if k.machine.phase != phaseUp {
@@ -110,8 +110,8 @@ func (k *Supervisor) finishChange(e event) {
 	e.result.reply <- e.err
 }
 
-// runDir holds a file for each volume that lists its helper's gateways, so that they need not be
-// specified again after the helper has died. Like the devices, it disappears at a reboot.
+// runDir has a file for each attached volume that lists its gateways, so that a restarted helper
+// process can find them. Like the devices, the directory disappears at a reboot.
 var runDir = "/run/sextant/attach"
 
 func gatewaysFile(volume string) string { return filepath.Join(runDir, volume+".gateways") }

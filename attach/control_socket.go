@@ -15,8 +15,8 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// A volume's helper listens on an abstract Unix socket. The socket's name is the lock that excludes
-// a second helper. It is released when the process exits, and needs no file (A10).
+// The helper process that keeps a volume attached listens on an abstract Unix socket, whose name
+// also locks out a second helper. The lock needs no file, and ends with the process (A10).
 
 const (
 	controlTimeout = 5 * time.Second
@@ -53,7 +53,7 @@ type request struct {
 	Change *Settings `json:"change,omitempty"`
 }
 
-// reply is a helper's response. Older helpers do not support changes, and return only their status.
+// reply is a helper process's response. Older helpers ignore new settings, and send only Status.
 type reply struct {
 	Status
 	Changed bool       `json:"changed,omitempty"`
@@ -164,8 +164,8 @@ func StatusOf(volume string) (Status, error) {
 	return a.Status, err
 }
 
-// Change asks the helper of a volume to apply new settings; see Supervisor.Change. It returns false if
-// the helper is too old to do so.
+// Change asks the helper process of a volume to apply new settings; see Supervisor.Change. It
+// returns false if the helper runs an older release that cannot change its settings.
 func Change(volume string, to Settings) (bool, error) {
 	a, err := callHelper(volume, request{Change: &to})
 	if err == nil && a.Refusal != "" {

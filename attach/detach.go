@@ -18,12 +18,12 @@ import (
 
 const detachTimeout = 10 * time.Second
 
-// Detach detaches a volume. It stops the helper first, so that the helper does not give the device
-// a new socket (A9).
+// Detach detaches a volume. It first stops the volume's helper process, which would otherwise
+// reconnect the device (A9).
 //
 // With force, it also disconnects a device that is in use. All of the device's requests then fail,
 // including those that are waiting for a gateway. The kernel keeps the device for as long as it is
-// still in use, and Detach returns those uses.
+// still in use, and uses describes what holds it, such as mounts.
 //
 // Error kinds: Held (the device is in use, and force is not set), ReadOnly, Unavailable.
 func Detach(d Device, force bool, disconnect func(nbdlink.Index) error) (uses []string, err error) {

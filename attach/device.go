@@ -34,7 +34,7 @@ type Device struct {
 // Path returns the path of the device file.
 func (d Device) Path() string { return fmt.Sprintf("/dev/nbd%d", d.Index) }
 
-// backend returns the identifier that the kernel stores to record the device's owner.
+// backend returns the string that the kernel stores with the device to identify its volume.
 func (d Device) backend() string {
 	return backendPrefix + strings.TrimSuffix(d.Volume+"/"+d.ID+"/"+d.Attachment, "/")
 }
@@ -48,7 +48,6 @@ func (d Device) sysPath(name string) string {
 	return fmt.Sprintf("%s/nbd%d/%s", sysBlock, d.Index, name)
 }
 
-// attribute reads one of the device's files in sysfs.
 func (d Device) attribute(name string) (string, error) {
 	text, err := os.ReadFile(d.sysPath(name))
 	return strings.TrimSpace(string(text)), err
@@ -118,8 +117,8 @@ func (d Device) tune() error {
 	return errors.Join(failed, d.notifyUdev())
 }
 
-// drain waits for the requests in flight by setting the maximum request size. Linux 6.11 and newer
-// finish all such requests before they apply the setting, even if its value does not change.
+// drain waits for the requests in flight, as a side effect of setting the maximum request size:
+// Linux 6.11 and newer finish them before applying a setting, even an unchanged one.
 func (d Device) drain() error { return d.setQueue("max_sectors_kb", "1024") }
 
 // defaultReadAheadKiB lists the kernel's defaults for read_ahead_kb, before and since Linux 6.11.
@@ -137,14 +136,14 @@ func (d Device) raiseReadAhead() {
 	}
 }
 
-// tuned reports whether the device's io_timeout is ioTimeoutMillis (A1). Any change to the driver's
-// request timeout overwrites io_timeout.
+// tuned reports whether the device still has the short io_timeout that tune sets (A1). The nbd
+// driver overwrites io_timeout whenever its own request timeout is changed.
 func (d Device) tuned() bool {
 	millis, err := d.attribute("queue/io_timeout")
 	return err == nil && millis == ioTimeoutMillis
 }
 
-// presetWait is how long the helper waits for a setting that the kernel may also apply later.
+// presetWait is how long presetTimeout waits for the kernel to apply a new io_timeout.
 const presetWait = 100 * time.Millisecond
 
 // presetTimeout sets io_timeout to ioTimeoutMillis (A1) before the device gets a socket, so that no
@@ -284,17 +283,16 @@ func (d Device) exists() bool {
 	return err == nil
 }
 
-// runIsolated runs f, which may block on the device's requests, on a thread that holds none of the
-// helper's sockets. A thread that is blocked in this way outlives its process if that is killed. If
-// it held the control socket, which is the lock between helpers, the next helper could not start
-// (A10).
+// runIsolated runs f, which may block on the device's I/O, on a thread that has closed its copies
+// of this process's sockets. Such a blocked thread survives even SIGKILL. If it held the control
+// socket, which serves as the volume's lock, no new helper process could start (A10).
 func runIsolated(f func() error) <-chan error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// Go never terminates the main thread, so its private copies of all files would stay
-			// open. Keep it locked here, so that the recursive call runs on another thread.
+			// This is the main thread, which Go never terminates, so a private file table would stay open
+			// forever. Occupy it, so that the recursive call runs on another thread.
 			defer runtime.UnlockOSThread()
 			done <- <-runIsolated(f)
 			return

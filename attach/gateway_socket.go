@@ -62,9 +62,9 @@ func (s *socket) info() (info *unix.TCPInfo, err error) {
 	return info, errors.Join(failed, err)
 }
 
-// unacked returns how long sent data has gone without any acknowledgement, or 0 for a Unix socket
-// (A5). After an idle period, the last acknowledgement is old, and says nothing about data sent
-// since. So the time counts at most from the last check that found no unacknowledged data.
+// unacked returns how long TCP has waited for an ACK of sent data, or 0 for a Unix socket (A5).
+// After an idle period the last ACK is old although nothing is late, so the result is capped at the
+// time since a call last found all data acknowledged.
 func (s *socket) unacked() time.Duration {
 	info, err := s.info()
 	if err != nil || info.Unacked == 0 {
@@ -170,7 +170,6 @@ func (k *Supervisor) connectFirst(ctx context.Context) (at int, s *socket, e gre
 	return tryGateways(k.cfg.Gateways, func(a greet.Address) (*socket, greet.Export, error) { return k.openNamed(ctx, a) })
 }
 
-// tryGateways calls open for each gateway in order, and returns the first success.
 func tryGateways(gateways []greet.Address, open func(greet.Address) (*socket, greet.Export, error)) (at int, s *socket, e greet.Export, err error) {
 	var down, refusals []string
 	kind := block.Unavailable
@@ -195,9 +194,9 @@ func tryGateways(gateways []greet.Address, open func(greet.Address) (*socket, gr
 		strings.Join(down, ", "))
 }
 
-// openNamed opens the volume under this machine's client name (A6). It detects two kinds of server
-// that do not support client names: an old gateway, which rejects the name although it has the
-// volume, and a third-party server, which accepts any name and may have a write cache (A15).
+// openNamed opens the volume with an export name that identifies this machine (A6). It rejects two
+// kinds of server that do not support such names: an old gateway, and a third-party NBD server,
+// which accepts any name and may have a write cache (A15).
 func (k *Supervisor) openNamed(ctx context.Context, gateway greet.Address) (*socket, greet.Export, error) {
 	name := k.cfg.name(k.cfg.Volume, greet.NewAttachment)
 	s, e, err := open(ctx, gateway, name)

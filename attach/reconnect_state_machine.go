@@ -5,7 +5,6 @@ import "time"
 // Time is a reading of a monotonic clock.
 type Time = time.Duration
 
-// The state machine's intervals and timeouts.
 const (
 	// probeInterval is how often a gateway is probed with a handshake while a reply is outstanding.
 	probeInterval = time.Second
@@ -15,12 +14,11 @@ const (
 	// not acknowledged sent data for ackTimeout (A5).
 	responseTimeout = 5 * time.Second
 	ackTimeout      = 7 * time.Second
-	// pauseThreshold detects that the helper, and perhaps its whole host, was suspended: two steps
-	// of the state machine are at least this far apart. The gateway's silence during such a gap
-	// does not count towards its timeouts.
+	// pauseThreshold is the gap between two steps of the state machine from which this process counts
+	// as having been suspended. Such a gap does not count toward the gateway's timeouts.
 	pauseThreshold = 2 * time.Second
-	// deadNoticeTimeout is how long the driver may take to report that the old socket is dead. verifyTimeout
-	// is how long a request may take on the new one (A3).
+	// deadNoticeTimeout is how long the kernel may take to report that a replaced socket is dead.
+	// verifyTimeout is how long the test read on the new socket may take (A3).
 	deadNoticeTimeout = time.Second
 	verifyTimeout     = 10 * time.Second
 	// minBackoff and maxBackoff are the first and the longest backoff between two rounds over all
@@ -101,8 +99,8 @@ func newStateMachine(gateways, at int, found bool, now Time) (*stateMachine, act
 // it is too busy to answer probes.
 func (m *stateMachine) replied(at Time) { m.lastHeard = max(m.lastHeard, at) }
 
-// idle records that no request is waiting for the gateway. An idle gateway counts as responsive,
-// unless it has not answered a probe for idleProbeInterval.
+// idle records that no request is waiting for the gateway. The gateway then counts as alive, as
+// long as it has answered a probe (a test handshake) within idleProbeInterval.
 func (m *stateMachine) idle(now Time) {
 	if now < m.lastProbeReply+idleProbeInterval {
 		m.lastHeard = max(m.lastHeard, now)
@@ -161,7 +159,7 @@ func (m *stateMachine) step(now Time, what eventKind) actions {
 		switch {
 		case what == evVerified:
 			m.phase, m.lastHeard, m.lastProbeReply, m.lastProbe, m.backoff, m.dead = phaseUp, now, now, now, 0, false
-		// evDriverDead: the old socket was not dead yet, so the driver dropped the new one
+		// evDriverDead means that the kernel dropped the new socket, as the old one was still alive.
 		case what == evSocketClosed || what == evDriverDead || now >= m.deadline:
 			return m.retryLater(now)
 		}

@@ -17,9 +17,9 @@ const (
 	// slowResize is how long the kernel may wait for requests in flight before the helper logs a
 	// warning, or, if it is shutting down, stops waiting.
 	slowResize = time.Minute
-	// liftInterval is how often drain renews its request to lift the volume's rate limits.
-	// maxDrainLifts limits those requests, because the gateway grants only a limited number and the
-	// resize itself needs one more.
+	// liftInterval is how often drain asks the gateway again to suspend the volume's rate limits.
+	// maxDrainLifts caps those requests, because the gateway grants only so many, and the resize that
+	// follows the drain needs one more.
 	liftInterval  = 2 * time.Second
 	maxDrainLifts = 7
 )
@@ -48,8 +48,8 @@ func (k *Supervisor) pollSize(ctx context.Context) {
 		if e.Size <= size {
 			return event{kind: evProbeReply}
 		}
-		// By the end of the drain, the rate limits may apply again or the gateway may be gone. So
-		// ask it again to lift them for the resize.
+		// Suspend the volume's rate limits for the drain, and once more for the resize: by then the first
+		// suspension may have run out, or the gateway may be gone.
 		if !k.drain(ctx, func() bool { return liftLimits(ctx, gateway, name) }) || !liftLimits(ctx, gateway, name) {
 			return event{kind: evTick}
 		}
@@ -75,8 +75,8 @@ func (k *Supervisor) drain(ctx context.Context, lift func() bool) bool {
 			}
 			return true
 		case <-ctx.Done():
-			// The process cannot exit until the requests in flight finish, and with TLS they pass
-			// through this process (A14).
+			// Keep waiting although ctx has ended. The process cannot exit until the requests in flight
+			// finish, and with TLS it must relay them (A14).
 			_ = waitUpTo(slowResize, drained) // the device does not grow now
 			return false
 		case <-renew.C:
@@ -112,7 +112,7 @@ func (k *Supervisor) grow(size block.ByteCount) {
 	if size <= k.Status().Size || k.machine.phase != phaseUp {
 		return
 	}
-	// The driver handles one command at a time, so Check blocks while another device grows.
+	// Check blocks while another nbd device is being resized, so test the socket only after it.
 	if k.cfg.Driver.Check(k.device.Index, k.device.backend()) != nil || k.checkSocket() != evTick {
 		return
 	}

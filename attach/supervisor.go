@@ -71,9 +71,9 @@ type Supervisor struct {
 	socket  *socket // the socket that the kernel is believed to have
 	next    *socket // the socket to give to the kernel next
 	tuned   bool    // the driver's defaults have been overridden
-	// expired is set while the device's io_timeout is not ioTimeoutMillis (A1). Either requests are
-	// being failed because no gateway was available for Config.Patience, or a previous helper left
-	// the device that way.
+	// expired is set while the device lacks its usual io_timeout (A1): either this Supervisor is
+	// failing requests after Config.Patience without a gateway, or an earlier helper process left the
+	// device that way.
 	expired       bool
 	missingSince  time.Time // since when all gateways have reported the volume missing, or zero
 	events        chan event
@@ -280,7 +280,8 @@ func (k *Supervisor) checkSocket() eventKind {
 	return evTick
 }
 
-// apply updates the Supervisor's sockets and status from an event, before the state machine sees it.
+// apply performs an event's side effects, such as adopting a new socket or updating the status,
+// before the reconnect state machine sees the event.
 func (k *Supervisor) apply(ctx context.Context, e event) {
 	switch e.kind {
 	case evTick:
@@ -367,8 +368,8 @@ type Status struct {
 	Outdated bool `json:"outdated"`
 }
 
-// KeptBy reports whether the helper's settings match cfg. gateways and timeout select which
-// settings to compare; the caller sets them for the options that the operator specified.
+// KeptBy reports whether the running helper process already has the settings in cfg. It compares
+// the gateway list only if gateways is set, and the I/O timeout only if timeout is set.
 func (s *Status) KeptBy(cfg Config, gateways, timeout bool) bool {
 	return (!gateways || slices.Equal(s.Gateways, cfg.Gateways)) && (!timeout || s.Patience == cfg.Patience)
 }
@@ -485,7 +486,6 @@ func (k *Supervisor) probe(ctx context.Context) {
 	})
 }
 
-// open connects to a gateway and opens the export, within dialTimeout.
 func open(ctx context.Context, gateway greet.Address, export string) (*socket, greet.Export, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -500,10 +500,9 @@ func open(ctx context.Context, gateway greet.Address, export string) (*socket, g
 	return s, e, nil
 }
 
-// verify starts a read from the device, whose completion shows that the new socket works. If such a
-// read is still pending from an earlier socket, the kernel resends it over the new socket, so no
-// second read is started. The kernel may block the read for longer than this process lives, so Keep
-// does not wait for it.
+// verify starts a test read from the device, whose completion shows that the new socket works. If
+// an earlier test read is still pending, the kernel resends that one, so no second is started. The
+// kernel may block the read indefinitely, so the Supervisor does not wait for it at shutdown.
 func (k *Supervisor) verify(ctx context.Context) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -527,9 +526,9 @@ func (k *Supervisor) verify(ctx context.Context) {
 	}()
 }
 
-// tune applies the device's queue settings, which may be unset if an earlier helper was killed
-// during Attach (A10). Newer kernels wait for all requests in flight before they change a setting,
-// so the device must have a working socket.
+// tune applies the device's queue settings, which may be unset if an earlier helper process was
+// killed during Attach (A10). Call it only while the device has a working socket, because newer
+// kernels finish all requests in flight before they change a setting.
 func (k *Supervisor) tune(ctx context.Context) {
 	if k.tuned {
 		return

@@ -30,7 +30,6 @@ func adminAction(args []string, run adminFunc) cli.ActionFunc {
 	})
 }
 
-// adminFunc does the work of an admin command.
 type adminFunc func(ctx context.Context, c *cli.Context, m *metadata.Client) error
 
 // longAdminAction is like adminAction, but without the timeout.
@@ -61,8 +60,8 @@ func longAdminAction(args []string, run adminFunc) cli.ActionFunc {
 	})
 }
 
-// withArgs returns an action that calls run if the command has the named arguments. A last name
-// that ends with "..." stands for one or more arguments.
+// withArgs returns an action that calls run if the command got one argument for each of names. If
+// the last name ends with "...", it stands for one or more arguments.
 func withArgs(names []string, run cli.ActionFunc) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		variadic := len(names) > 0 && strings.HasSuffix(names[len(names)-1], "...")

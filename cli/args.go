@@ -83,8 +83,8 @@ func normalizeArgs(app *cli.App, args []string) []string {
 // helpRequestedKey is set in App.Metadata when the user asks for help on an unknown command.
 const helpRequestedKey = "help"
 
-// unknownCommand handles a word that is not a command. It drops the arguments after it, which
-// cannot be interpreted, unless urfave/cli handles the word itself.
+// unknownCommand handles rest[0], which is not a command, and returns the arguments to keep. It
+// drops all later ones, unless rest[0] is "help", "h" or "--", which urfave/cli handles itself.
 func (l *argParser) unknownCommand(rest []string) []string {
 	if rest[0] == "help" || rest[0] == "h" || rest[0] == "--" {
 		return rest
@@ -132,14 +132,13 @@ func (l *argParser) consumeFlag(rest []string, known []cli.Flag) []string {
 	return rest
 }
 
-// isKnownFlag reports whether arg, which precedes the command that would define it, is a flag of any
-// command.
+// isKnownFlag reports whether any command defines the flag arg. It is for flags that are typed
+// before the command's name.
 func (l *argParser) isKnownFlag(arg string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
 	return findFlag(allFlags(l.app.Commands), name) != nil
 }
 
-// allFlags returns the flags of commands and of all their subcommands.
 func allFlags(commands []*cli.Command) (all []cli.Flag) {
 	for _, c := range commands {
 		all = append(append(all, c.Flags...), allFlags(c.Subcommands)...)

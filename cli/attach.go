@@ -153,8 +153,8 @@ func checkAttached(c *cli.Context, cfg attach.Config) error {
 	return nil
 }
 
-// ensureHelper ensures that a helper supervises the volume with the given settings. If found is
-// true, d is the volume's device.
+// ensureHelper starts the background process that keeps the volume attached, or updates the
+// settings of the running one. If found is true, the volume is already attached as device d.
 func ensureHelper(c *cli.Context, cfg attach.Config, d attach.Device, found bool) error {
 	s, err := attach.StatusOf(cfg.Volume)
 	if err == nil && !found && s.Outdated { // the device was just removed (A12); the helper is about to exit
@@ -244,7 +244,6 @@ func sharedVolumeError(volume string, others []string) error {
 		"detach it there, or mount it manually if you are sure that this is safe", volume, strings.Join(others, ", "))
 }
 
-// attachConfig builds the attach configuration from the arguments and flags.
 func attachConfig(c *cli.Context) (cfg attach.Config, err error) {
 	cfg.Volume, cfg.Client, cfg.ReadOnly = c.Args().First(), c.String("client"), c.Bool("read-only")
 	if cfg.ReadOnly && c.String("mkfs") != "" {

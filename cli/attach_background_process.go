@@ -25,8 +25,8 @@ const (
 	// reportVariable names the file descriptor on which a helper reports to its parent that the
 	// volume is attached, or why attaching failed.
 	reportVariable = "SEXTANT_ATTACH_REPORT"
-	// flusherVariable marks a process that has been re-executed as an I/O flusher, so that it does
-	// not wait for dirty pages (A11).
+	// flusherVariable is set once the process has re-executed itself with PR_SET_IO_FLUSHER, which
+	// keeps it from waiting for the writeback of dirty pages (A11).
 	flusherVariable = "SEXTANT_ATTACH_FLUSHER"
 	helperLogDir    = "/run/sextant"
 )

@@ -63,8 +63,8 @@ func formatAndMount(c *cli.Context, d attach.Device) error {
 	return nil
 }
 
-// checkMountPoint checks that mounting on the directory would not hide another file system. If
-// found is true, the volume's own device d may already be mounted there.
+// checkMountPoint checks that mounting on dir would not hide another file system. If the volume is
+// already attached as d (found is true), an existing mount of d on dir is accepted.
 func checkMountPoint(dir string, d attach.Device, found bool) error {
 	if dir == "" {
 		return nil

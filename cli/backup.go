@@ -218,7 +218,6 @@ type deletedJSON struct {
 	Objects int    `json:"objects"`
 }
 
-// deleteBackups implements 'backup delete'.
 func deleteBackups(c *cli.Context) error {
 	if !c.IsSet("cluster") {
 		return backupAction([]string{"VOLUME"}, func(ctx context.Context, c *cli.Context, r *restore.Client) error {
@@ -262,7 +261,6 @@ type storeCheckJSON struct {
 	Warnings []string `json:"warnings"`
 }
 
-// checkStore implements 'backup check'.
 func checkStore(c *cli.Context) error {
 	at, err := storeToCheck(c)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/sextantdisk/sextant/volume/holder"
 )
 
-// backupFunc does the work of a command that uses the backup.
+// backupFunc is the body of a CLI command that works on the backup store.
 type backupFunc func(ctx context.Context, c *cli.Context, r *restore.Client) error
 
 // backupAction returns the action of a command that needs both the cluster and a backup store.
@@ -94,7 +94,8 @@ func detachedOpener(c *cli.Context, m *metadata.Client) gateway.Detached {
 	}}
 }
 
-// withAgent runs f with a backup agent. It is a usage error if the volume is not backed up.
+// withAgent calls f with an agent that backs up the volumes that f opens. It returns a usage error
+// if the cluster or the volume has no backup.
 func withAgent(ctx context.Context, c *cli.Context, m *metadata.Client, f func(*agent.Agent, agent.Volumes) error) error {
 	err := detachedOpener(c, m).WithAgent(ctx, f)
 	if errors.Is(err, agent.ErrNotBackedUp) {

@@ -45,7 +45,6 @@ func untilHangup(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, syscall.SIGHUP)
 }
 
-// exportBackup implements 'backup export'.
 func exportBackup(ctx context.Context, c *cli.Context, r *restore.Client) error {
 	to, export, left := c.String("to"), exportFile, c.String("to")+" was not created"
 	if to == "" {

@@ -12,7 +12,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/certs/ca"
 )
 
-// certJSON is a certificate in JSON output.
 type certJSON struct {
 	Name    string   `json:"name"`
 	Hosts   []string `json:"hosts"`

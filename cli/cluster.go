@@ -12,12 +12,10 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// clusterVersionJSON is the cluster version in JSON output.
 type clusterVersionJSON struct {
 	Level uint32 `json:"level"`
 }
 
-// clusterJSON is the cluster in JSON output.
 type clusterJSON struct {
 	Cluster  string        `json:"cluster"`
 	Level    uint32        `json:"level"`

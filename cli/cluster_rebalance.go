@@ -99,7 +99,6 @@ func rebalance(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	return printResult(c, out, nil)
 }
 
-// callBalance invokes call with the usual admin timeout.
 func callBalance(ctx context.Context, call func(context.Context, int) (metadata.BalancePlan, error), within int) (metadata.BalancePlan, error) {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
@@ -143,7 +142,6 @@ func balanceLines(within int, p metadata.BalancePlan) []string {
 	}
 }
 
-// percentRange is a range of percentages.
 type percentRange struct {
 	low, high int
 	nonEmpty  bool

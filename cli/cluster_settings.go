@@ -74,8 +74,8 @@ func normalizeStoreAddress(name, value string) (string, error) {
 	return at.String(), err
 }
 
-// withExplicitUnit spells out the unit of a retention setting, because members of earlier releases
-// take a bare number for seconds.
+// withExplicitUnit adds the unit to the value of a retention setting, because metadata servers of
+// earlier releases read a bare number as seconds.
 func withExplicitUnit(name, value string) (string, error) {
 	if !slices.Contains([]string{setting.KeepDays.Name, setting.KeepWeeks.Name, setting.KeepDeleted.Name}, name) {
 		return value, nil

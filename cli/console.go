@@ -172,7 +172,6 @@ func missingAuthFlags(hasTLS, hasUsers bool) string {
 	return strings.Join(all, " and ")
 }
 
-// url returns the console's URL.
 func (a consoleAuth) url(l net.Listener) string {
 	if a.certs == nil {
 		return "http://" + l.Addr().String()
@@ -184,7 +183,6 @@ func (a consoleAuth) url(l net.Listener) string {
 	return "https://" + net.JoinHostPort(host, port)
 }
 
-// onLoopback reports whether the flag's address is a loopback address.
 func onLoopback(c *cli.Context, flag string) bool {
 	host, _, _ := net.SplitHostPort(c.String(flag)) // validated by checkAddresses
 	at, err := (&net.Resolver{}).LookupIPAddr(c.Context, host)

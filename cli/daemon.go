@@ -46,8 +46,8 @@ type daemon struct {
 	gather       prometheus.Gatherer
 	ready        atomic.Bool
 	readyPrinted atomic.Bool // the ready line has been printed
-	// check is the health check, which returns nil if the daemon is healthy. The pointer is nil
-	// until there is something to check.
+	// check is the health check, which returns nil if the daemon is healthy. It is unset until the
+	// daemon calls setHealthCheck.
 	check atomic.Pointer[func() error]
 	// note reports problems that do not justify restarting the daemon or routing clients
 	// elsewhere. It may be nil.
@@ -146,13 +146,11 @@ func (d *daemon) flushMetrics(m metrics.Registry) logstore.Observer {
 	return segmentnode.NewLogMetrics(m)
 }
 
-// setHealthCheck sets the daemon's health check.
 func (d *daemon) setHealthCheck(check func() error) { d.check.Store(&check) }
 
 // setHealthNote sets the function whose text /healthz prints after "ok".
 func (d *daemon) setHealthNote(what func() string) { d.note.Store(&what) }
 
-// checkHealth runs the health check. It returns nil if the daemon is healthy.
 func (d *daemon) checkHealth() error {
 	if check := d.check.Load(); check != nil {
 		return (*check)()

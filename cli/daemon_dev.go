@@ -97,8 +97,8 @@ func runDev(c *cli.Context) error {
 	defer hide()
 	worker := gateway.NewRepairWorker(client, d.log)
 	defer worker.Close()
-	// The metadata member may have to hear from the segment daemons before it can become the
-	// leader, so start them first.
+	// The metadata server may have to hear from the segment daemons before it can become the leader,
+	// so start the segment daemons before waiting for a leader.
 	start, stop := context.WithCancel(c.Context)
 	defer stop()
 	go func() {
@@ -146,8 +146,8 @@ func devSocket(d *daemon, dir string) string {
 	return socket
 }
 
-// startDevSegments starts six segment daemons concurrently. They share one repair worker, because
-// repairing one volume at a time is enough. After an error, it returns those that did start.
+// startDevSegments starts six segment daemons concurrently. They share one repair worker, since one
+// rebuild at a time is enough. On an error it also returns the daemons that did start.
 func startDevSegments(ctx context.Context, d *daemon, client *metadata.Client, worker *gateway.RepairWorker, dir string) ([]*segmentd.Server, error) {
 	segments, errs := make([]*segmentd.Server, devZones*devPerZone), make([]error, devZones*devPerZone)
 	var wg sync.WaitGroup
@@ -174,9 +174,9 @@ func startDevSegments(ctx context.Context, d *daemon, client *metadata.Client, w
 	return sliceutil.Filter(segments, func(s *segmentd.Server) bool { return s != nil }), errors.Join(errs...)
 }
 
-// sharedDiskRegistry makes each daemon report a sixth of the free space, because all six share one
-// disk. It never makes a disk look more than half full unless it really is, because a disk that
-// looks too full gets no new groups.
+// sharedDiskRegistry makes each of the six segment daemons of 'sextant dev' report a sixth of the
+// free space of the disk that they share. It never makes the disk look more than half full unless
+// it really is, because a daemon that looks too full gets no new protection groups.
 type sharedDiskRegistry struct{ segmentd.Registry }
 
 func (r sharedDiskRegistry) Register(ctx context.Context, reg segmentd.Registration) (block.ClusterID, error) {

@@ -102,8 +102,8 @@ const (
 	// leaderTimeout is how long a member waits for a leader at startup before it reports ready
 	// anyway.
 	leaderTimeout = time.Second
-	// joinTimeout is how long a new member waits to become a voter. An operator who replaces
-	// members one at a time moves on as soon as this one reports ready.
+	// joinTimeout is how long a new member waits to become a Raft voter before it reports ready. It
+	// waits because an operator who replaces members one by one moves on at that report.
 	joinTimeout = 15 * time.Second
 )
 

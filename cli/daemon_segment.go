@@ -101,8 +101,8 @@ func runSegment(c *cli.Context) error {
 	})
 	worker := gateway.NewRepairWorker(client, d.log)
 	defer worker.Close()
-	// After a cluster-wide power failure the metadata service waits for half of the segment
-	// daemons. Report ready early, so that a sequential startup does not block on this daemon.
+	// After a cluster-wide power failure, registration blocks until half of the segment daemons have
+	// started. Report ready before that, or starting the daemons one by one would deadlock.
 	early := func(r segmentd.Registration) { d.printReady("listen", r.Address, "node", string(r.Identity.Node)) }
 	cfg.Registry = &segmentnode.Registry{Client: client, Worker: worker, Awaited: early}
 	s, err := segmentd.Start(c.Context, cfg)

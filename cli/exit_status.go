@@ -26,7 +26,6 @@ type daemonError struct{ error }
 
 func (e daemonError) Unwrap() error { return e.error }
 
-// asDaemon wraps err in a daemonError. It returns nil if err is nil.
 func asDaemon(err error) error {
 	if err == nil {
 		return nil
@@ -47,9 +46,9 @@ func exitStatus(err error) int {
 	return exitFailed
 }
 
-// isPermanent reports whether a daemon that failed with err would fail again after a restart. A
-// wrong or damaged data directory does not fix itself. Getting answers from two clusters is not
-// permanent, because it stops when the operator stops the wrong cluster.
+// isPermanent reports whether a daemon that failed with err would fail again after a restart, as
+// with a wrong or damaged data directory. Metadata addresses that belong to two clusters do not
+// count, because the operator can fix that by stopping the wrong cluster.
 func isPermanent(err error) bool {
 	if errors.As(err, new(*metadata.TwoClusters)) || errors.Is(err, context.Canceled) {
 		return false

@@ -13,7 +13,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// variablePrefix is the prefix of Sextant's environment variables.
 const variablePrefix = "SEXTANT_"
 
 // envVars returns the environment variable for a flag, such as SEXTANT_PG_SIZE for --pg-size.
@@ -111,7 +110,6 @@ func optionalSizeValue(c *cli.Context, name string) (block.ByteCount, error) {
 	return sizeValue(c, name)
 }
 
-// isNone reports whether text is "none", "off" or "no", ignoring case.
 func isNone(text string) bool {
 	return slices.Contains([]string{"none", "off", "no"}, strings.ToLower(strings.TrimSpace(text)))
 }
@@ -159,8 +157,8 @@ func durationFlag(name string, value time.Duration, usage string) *cli.GenericFl
 // argumentsKey is the App.Metadata key for the command line as rewritten by normalizeArgs.
 const argumentsKey = "arguments"
 
-// connectionFlags select the cluster, the caller's identity and the output format. Users export
-// their variables for a whole session, and they do not change what a command does.
+// connectionFlags select the cluster, the caller's identity and the output format. Users often set
+// them in the environment, and they do not change what a command does.
 var connectionFlags = []string{"metadata", "gateway", "certs", "cluster-tls", "tls-certificates", "output"}
 
 // reportEnvVars prints each environment variable that sets one of the command's flags (L17),

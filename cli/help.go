@@ -127,8 +127,8 @@ func commandList(groups []commandGroup) string {
 	return strings.Join(lines, "\n")
 }
 
-// completionFlag, as the last argument, makes the command print completions instead of running. A
-// partly typed flag precedes it with a single dash, because "--" would end the flags.
+// completionFlag, as the last argument, makes a command print shell completions instead of running.
+// The shell passes a partly typed flag with one dash, because "--" would end the flags.
 const completionFlag = "--generate-bash-completion"
 
 const bashCompletion = `_sextant() {

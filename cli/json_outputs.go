@@ -18,8 +18,8 @@ import (
 type jsonOutput struct {
 	when  string // condition; empty for the default shape
 	value any    // a value of the type that the command prints
-	// item is set for commands that print one object per line, and names that object's only field.
-	// If it is empty, value is the whole output.
+	// item is set for commands that print one JSON object per line, of the form {item: value}. If it
+	// is empty, the command prints value alone.
 	item string
 }
 

@@ -21,8 +21,8 @@ import (
 const (
 	firstReportAfter   = time.Second      // delay before the first report
 	waitReportInterval = 10 * time.Second // interval between later reports
-	// maxReasonAge is how long a call's failure reason stays relevant: one attempt plus the pause
-	// after it.
+	// maxReasonAge is how long the error of a failed metadata call is shown as the reason for waiting.
+	// It covers one attempt and the pause after it.
 	maxReasonAge = 6 * time.Second
 	// probeTimeout bounds a probe for whether anything listens on an address.
 	probeTimeout = 500 * time.Millisecond
@@ -39,14 +39,14 @@ const (
 	causeNoLeader               // a member answered that there is no leader
 )
 
-// closedByPeer reports whether the peer may have closed the connection. gRPC notices that either
-// when it reads the preface or when it writes, whichever comes first.
+// closedByPeer reports whether the server may have closed the connection. gRPC reports that as a
+// missing HTTP/2 preface or as a failed write, whichever it notices first.
 func (c failureCause) closedByPeer() bool { return c == causeNoPreface || c == causeReset }
 
-// classifyFailure is the only place where this package matches the text of a failed call. There is
-// no type or code to use instead: gRPC reports every transport error as Unavailable with the cause
-// flattened into its message, released members send only text about a missing leader, and the
-// released metadata.Options.Waits takes a string. An unrecognized reason is still retried and shown.
+// classifyFailure derives the cause of a failed metadata call from its error text. Only here does
+// this package match such text, for lack of a type or code: gRPC reports all transport errors as
+// Unavailable, older metadata servers report a missing leader only as text, and the public
+// metadata.Options.Waits takes a string. An unrecognized failure is still retried and shown.
 func classifyFailure(reason string) failureCause {
 	switch {
 	case strings.Contains(reason, " TLS"), strings.Contains(reason, " certificate"):
@@ -124,15 +124,15 @@ func (w *waitReporter) run(ctx context.Context) {
 			if w.cancelCalls == nil {
 				continue
 			}
-			// The client moves to the next member after each failure, so it has now tried all
-			// members.
+			// The client moves to the next metadata server after each failure, so more failures than servers
+			// means that it has tried them all.
 			if int(w.tlsFailures.Load()) > w.members && w.abortOnTLSFailure(ctx, last) {
 				return
 			}
 			if !reported.IsZero() {
 				continue
 			}
-			// Leave reason empty: a brief leader election is not worth reporting.
+			// This first report omits the error, which may be only a brief leader election.
 		case <-tick.C:
 			tick.Reset(waitReportInterval)
 			if time.Since(heard) < maxReasonAge {

@@ -13,10 +13,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// memberProbeTimeout is the timeout for probing a member.
 const memberProbeTimeout = 2 * time.Second
 
-// memberJSON is a member of the metadata service in JSON output.
 type memberJSON struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`

@@ -12,7 +12,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// nodeJSON is a node in JSON output.
 type nodeJSON struct {
 	ID       string `json:"id"`
 	Zone     string `json:"zone"`
@@ -47,7 +46,7 @@ type nodeJSON struct {
 	Pulls        catchUpJSON `json:"pulls"`
 }
 
-// catchUpJSON describes the data that a node's segments fetch from their peers.
+// catchUpJSON is the progress of a node's segments in fetching missing data from other copies.
 type catchUpJSON struct {
 	Segments int     `json:"segments"`
 	Records  uint64  `json:"record_bytes"`

@@ -120,8 +120,8 @@ func checkDirectoryStore(ctx context.Context, m *metadata.Client, address string
 const publishTimeout = 5 * time.Second
 
 // publishBeforeDelete writes the access list and keys of a volume that is about to be deleted to
-// the backup store (C12). It does nothing if the metadata service keeps backup records (cluster
-// version 7), because those retain both until a gateway has written them to the store.
+// the backup store (C12). From cluster version 7 it does nothing, because the metadata service then
+// retains both until a gateway has written them to the store.
 func publishBeforeDelete(ctx context.Context, m *metadata.Client, v metadata.Volume) error {
 	if v.Access == nil && v.Keys == nil {
 		return nil

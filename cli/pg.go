@@ -19,11 +19,11 @@ type segmentJSON struct {
 	Zone     string `json:"zone"`
 	Address  string `json:"address"`
 	Hydrated bool   `json:"hydrated"`
-	// Change is "leaves" or "joins" during a membership change, and "out" while a reduced group
-	// runs without this segment.
+	// Change is "leaves" or "joins" during a membership change, and "out" while the group ignores this
+	// segment because it has dropped the segment's zone.
 	Change string `json:"change,omitempty"`
-	// State, Lag and ETA come from the volume's gateway, if it has one. The gateway does not report
-	// segments that are streaming and complete.
+	// State, Lag and ETA come from the volume's gateway, if there is one. They are empty for a healthy
+	// segment, which has all committed writes and is receiving new ones.
 	State string  `json:"state,omitempty"`
 	Lag   uint64  `json:"lag_bytes,omitempty"`
 	ETA   float64 `json:"eta_seconds,omitempty"`
@@ -38,7 +38,7 @@ type pgJSON struct {
 	// Sets lists the segment ids of each quorum set in force. There is one set, or the old and the
 	// new one during a membership change.
 	Sets [][]string `json:"sets"`
-	// Without is the zone that the group has dropped, or is about to drop or restore.
+	// Without names a failed zone whose copies the group ignores, or is about to drop or take back.
 	Without string `json:"without_zone,omitempty"`
 }
 

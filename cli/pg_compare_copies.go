@@ -39,13 +39,13 @@ type copyDigestJSON struct {
 	Readable string `json:"readable"`
 	Digest   string `json:"digest,omitempty"`
 	Leaves   int    `json:"leaves"`
-	// Differ is the number of 2 MiB leaves that differ from the first copy that answered.
+	// Differ counts the 2 MiB ranges in which this copy differs from the first copy that answered.
 	Differ int    `json:"differ"`
 	Error  string `json:"error,omitempty"`
 }
 
-// digestGroup compares the copies in a group's quorum sets (invariant I4). The comparison has no
-// timeout.
+// digestGroup checks that a protection group's copies hold the same data (invariant I4). It skips
+// copies in a dropped zone, and has no timeout.
 func digestGroup(ctx context.Context, c *cli.Context, m *metadata.Client, volume string, p metadata.PGConfig) error {
 	v, err := m.Volume(ctx, volume)
 	if err != nil {

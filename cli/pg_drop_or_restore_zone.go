@@ -129,7 +129,6 @@ func zoneAction(c *cli.Context, ch zoneChange) error {
 	})(c)
 }
 
-// applyToGroup applies the change to a single group.
 func (ch zoneChange) applyToGroup(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	name, index, err := groupArgs(c)
 	if err != nil {
@@ -166,8 +165,8 @@ func (ch zoneChange) applyToVolume(ctx context.Context, c *cli.Context, m *metad
 		return err
 	}
 	out, notified := zoneChangeJSON{LeftOut: []skippedGroupJSON{}}, false
-	// With more than three zones, some groups have no copy in the zone, and are skipped. If no
-	// group has a copy there, try all groups anyway, so that their errors explain the problem.
+	// With more than three zones, some groups have no copy in the zone being dropped: skip them. If no
+	// group has one, try all groups anyway, so that their errors explain the problem.
 	if ch.affects != nil && slices.ContainsFunc(pgs, ch.affects) {
 		pgs = slices.DeleteFunc(pgs, func(p metadata.PGConfig) bool { return !ch.affects(p) })
 	}
@@ -195,7 +194,7 @@ func (ch zoneChange) applyToVolume(ctx context.Context, c *cli.Context, m *metad
 	return err
 }
 
-// needed reports whether the command has anything to do for the group.
+// needed reports whether the group has a zone change left to begin or, with --cancel, to cancel.
 func (ch zoneChange) needed(c *cli.Context, p *metadata.PGConfig) bool {
 	if c.Bool("cancel") {
 		return ch.inProgress(p)

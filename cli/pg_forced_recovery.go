@@ -67,8 +67,8 @@ func runTrust(c *cli.Context) error {
 	return adminAction([]string{"VOLUME", "INDEX"}, trustCopy)(c)
 }
 
-// forcedRecovery forces recovery of a volume's groups. It queries the copies and declares a stale one
-// complete.
+// forcedRecovery recovers protection groups that have too few up-to-date copies, by declaring the
+// best remaining copy complete. Acknowledged writes may be lost.
 type forcedRecovery struct {
 	m       *metadata.Client
 	cluster metadata.ClusterInfo
@@ -101,8 +101,8 @@ func warnAboutUnknownNodes(ctx context.Context, c *cli.Context, m *metadata.Clie
 	return nil
 }
 
-// queryCopies queries the state of every copy of a group, including copies that the group has
-// dropped from its quorum (L12).
+// queryCopies asks every copy of a protection group how far its log reaches, including copies that
+// no longer count toward the group's quorums (L12).
 func (r *forcedRecovery) queryCopies(ctx context.Context, p *metadata.PGConfig) []wireclient.Copy {
 	return newComparison(r.m, r.cluster.Cluster, r.volume.ID, p).Stands(ctx)
 }
@@ -144,7 +144,7 @@ func (r *forcedRecovery) plan(p *metadata.PGConfig, copies []wireclient.Copy, na
 
 func partlyRebuilt(c *wireclient.Copy) bool { return c.Hydrating || c.Readable > c.SCL }
 
-// trust declares the named copy complete, or the best copy if name is empty.
+// trust recovers a group by declaring the named copy up to date, or the best one if name is empty.
 func (r *forcedRecovery) trust(ctx context.Context, p *metadata.PGConfig, copies []wireclient.Copy, name string) (metadata.TrustPlan, error) {
 	plan, err := r.plan(p, copies, name)
 	if err == nil && !r.force {
@@ -200,7 +200,7 @@ func (r *forcedRecovery) nextSteps() string {
 	return fmt.Sprintf("clients can reconnect. Rebuild the lost copies ('sextant status' shows how), then run: sextant pg restore %s --all", r.volume.Name)
 }
 
-// trustSummary adds up what was done to the groups of a volume.
+// trustSummary totals the results of forced recovery over a volume's protection groups.
 type trustSummary struct {
 	done, reduced   int
 	atRisk          []block.PGIndex
@@ -241,8 +241,8 @@ func (s *trustSummary) warn(w io.Writer, volume string) {
 	}
 }
 
-// trustAll declares the best copy complete in each group that needs it. It returns an error if any
-// group cannot be recovered this way.
+// trustAll forces recovery of each of a volume's protection groups that needs it, by declaring its
+// best remaining copy up to date. It returns an error if any group cannot be recovered.
 func trustAll(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if err := warnAboutUnknownNodes(ctx, c, m); err != nil {
 		return err
@@ -288,8 +288,8 @@ func trustAllVolumes(ctx context.Context, c *cli.Context, m *metadata.Client) er
 	return errors.Join(failed...)
 }
 
-// trustGroups declares the best copy complete in each group of the volume that needs it, and
-// returns the total number of groups. If some fail, the summary covers the others.
+// trustGroups forces recovery of each protection group that needs it, from its best copy. total
+// counts all of the volume's groups. If some fail, sum covers the others.
 func (r *forcedRecovery) trustGroups(ctx context.Context) (sum trustSummary, total int, err error) {
 	groups, err := r.m.AllPGs(ctx, r.volume.ID.String(), 0)
 	if err != nil {
@@ -324,7 +324,6 @@ func (r *forcedRecovery) trustGroups(ctx context.Context) (sum trustSummary, tot
 	return sum, len(groups), err
 }
 
-// report prints what trustGroups has done.
 func (r *forcedRecovery) report(w io.Writer, sum trustSummary, groups int) {
 	if sum.done == 0 {
 		fmt.Fprintf(w, "checked %s: none changed\n", block.Counted(groups, "group"))
@@ -338,8 +337,8 @@ func (r *forcedRecovery) report(w io.Writer, sum trustSummary, groups int) {
 	sum.warn(w, r.volume.Name)
 }
 
-// checkDecryptable rejects a copy that may contain blocks that can no longer be decrypted. That is the case
-// if it was last written before all data was re-encrypted with the remaining data keys (E8). Error
+// checkDecryptable refuses to recover a group from a copy that was last written before the volume
+// was re-encrypted. Such a copy may have blocks whose data keys have since been dropped (E8). Error
 // kind: Held.
 func checkDecryptable(v *metadata.Volume, p *metadata.PGConfig, best *wireclient.Copy) error {
 	if best.SCL.Epoch() > v.KeysSince || !best.Damaged && best.SCL >= p.Reached {

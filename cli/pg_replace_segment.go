@@ -15,7 +15,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// replacePollInterval is the polling interval while a command waits for a replacement.
 const replacePollInterval = time.Second
 
 // replaceSegment begins or cancels a segment replacement. With --wait it waits for completion.

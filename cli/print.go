@@ -43,7 +43,6 @@ func notef(c *cli.Context, format string, args ...any) {
 	}
 }
 
-// printRow prints one line of a table.
 func printRow(w *tabwriter.Writer, cells ...any) {
 	for i, x := range cells {
 		if i > 0 {

@@ -34,7 +34,8 @@ func wholeFlag() cli.Flag {
 	return boolFlag("whole", "wait until all data has been copied from the backup")
 }
 
-// clusterLostFlag returns the flag that lets a volume depend on another cluster's backup (K24).
+// clusterLostFlag returns --cluster-lost. With it, a volume restored from another cluster's backup
+// may keep reading from that backup, instead of copying all data first (K24).
 func clusterLostFlag() cli.Flag {
 	return boolFlag("cluster-lost", "the source's cluster is permanently lost and cannot delete its backup, so do not copy all data first")
 }
@@ -160,7 +161,6 @@ func restoreClusterCommand() *cli.Command {
 	}
 }
 
-// restoreCluster implements 'backup restore-cluster'.
 func restoreCluster(ctx context.Context, c *cli.Context, r *restore.Client) error {
 	began := time.Now()
 	at, err := timeparse.ParsePoint(c.String("time"), began)

@@ -113,7 +113,7 @@ type problemJSON struct {
 	Severe  bool   `json:"severe"`
 	Planned bool   `json:"planned,omitempty"` // caused only by maintenance
 	Aside   bool   `json:"aside,omitempty"`   // affects neither copies nor clients
-	// Commands lists the commands mentioned in Do.
+	// Commands lists the shell commands that appear in Do, the advice to the operator.
 	Commands []string `json:"commands,omitempty"`
 	Code     string   `json:"code,omitempty"`
 	// For a failed node: when its copies will be rebuilt, or what prevents that.
@@ -176,7 +176,8 @@ func toChangeJSON(volume string, ch metadata.PGChange) changeJSON {
 	return j
 }
 
-// cells returns the table cells for the node or zone that leaves and the one that joins.
+// cells returns two table cells for a membership change: the node or zone that leaves the
+// protection group, and the one that joins it.
 func (ch changeJSON) cells() (leaves, joins string) {
 	switch {
 	case ch.Zone == "":
@@ -365,8 +366,8 @@ func canBalance(ctx context.Context, m *metadata.Client) bool {
 	return err == nil && plan.Copies > 0
 }
 
-// backupStatusJSON is what the cluster has recorded of a volume's backup. A time is null if there
-// is none.
+// backupStatusJSON is the state of a volume's backup in JSON output. A time is null if the event
+// has not happened yet.
 type backupStatusJSON struct {
 	State      string     `json:"state"`
 	Restorable *time.Time `json:"restorable"` // the newest restore point
@@ -421,7 +422,6 @@ func backupStatusRows(w *tabwriter.Writer, b *backupStatusJSON) {
 	printRow(w, "backup verified", timeOr(b.Verified, timeparse.Format, "never"))
 }
 
-// eventJSON is an event in JSON output.
 type eventJSON struct {
 	At      string `json:"at"` // RFC 3339
 	Subject string `json:"subject"`

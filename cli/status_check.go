@@ -17,7 +17,6 @@ import (
 // healthyLine is what status prints when there are no problems.
 const healthyLine = "healthy: all copies of all volumes are complete"
 
-// statusPollInterval is the polling interval of status --wait.
 const statusPollInterval = time.Second
 
 // checkStatus implements status --check and --wait. It prints one line, and fails with exit status
@@ -83,8 +82,9 @@ func checkHeartbeats(st *metadata.Status, window time.Duration) error {
 	return nil
 }
 
-// printCheckResult prints st, if it is not nil, and returns err, the reason why the cluster is
-// unhealthy. If err is not nil, only JSON output is printed.
+// printCheckResult prints the outcome of a health check, and returns err, which says why the
+// cluster is unhealthy. It prints nothing if st is nil, or if err is set and the output is not
+// JSON.
 func printCheckResult(c *cli.Context, st *metadata.Status, err error) error {
 	if st == nil || err != nil && c.String("output") != "json" {
 		return err

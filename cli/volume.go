@@ -19,7 +19,6 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// volumeJSON is a volume in JSON output.
 type volumeJSON struct {
 	ID          string  `json:"id"`
 	Name        string  `json:"name"`
@@ -47,8 +46,8 @@ type volumeJSON struct {
 	EncryptedFor []string `json:"encrypted_for"`
 	// VerifyReads is true if each read is compared with a second copy.
 	VerifyReads bool `json:"verify_reads"`
-	// MadeFrom is the restore point that the volume was made from. It is null if there is none, or
-	// if it is no longer needed.
+	// MadeFrom is the restore point that the volume was restored or cloned from. It is null if there
+	// is none, or once neither the volume nor its backup depends on that point.
 	MadeFrom *originJSON `json:"made_from"`
 	// BackupStatus is null if the volume is not backed up, or the cluster version is below 7.
 	BackupStatus *backupStatusJSON `json:"backup_status"`
@@ -69,7 +68,6 @@ func toOriginJSON(o *metadata.Origin) *originJSON {
 	return &originJSON{Volume: o.Name, ID: o.Volume.String(), Time: o.Time.UTC(), Whole: o.Brought}
 }
 
-// displayState returns the volume's state for table output.
 func (v *volumeJSON) displayState() string {
 	if v.Deleting {
 		return "deleting"
@@ -77,7 +75,6 @@ func (v *volumeJSON) displayState() string {
 	return v.State
 }
 
-// displayUsed returns the volume's used space for table output.
 func (v *volumeJSON) displayUsed() string {
 	if v.Used == nil {
 		return "-"
@@ -411,7 +408,6 @@ func setVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	return showVolume(c, v)
 }
 
-// volumeChangeFromFlags builds a volume change from the flags.
 func volumeChangeFromFlags(c *cli.Context) (to metadata.VolumeChange, err error) {
 	switch strings.ToLower(strings.TrimSpace(c.String("backup"))) {
 	case "on", "yes", "true", "1":

@@ -160,7 +160,6 @@ func toAccessListJSON(a *metadata.Access) []accessEntryJSON {
 	return jsonList(a.Clients, func(x metadata.Allowed) accessEntryJSON { return accessEntryJSON(x) })
 }
 
-// formatAccessList formats an access list for display.
 func formatAccessList(a *metadata.Access) string {
 	var all []string
 	for _, x := range a.Clients {
@@ -173,8 +172,8 @@ func formatAccessList(a *metadata.Access) string {
 	return cmp.Or(strings.Join(all, ", "), "no clients")
 }
 
-// onlyFor returns a suffix for messages that lists a volume's allowed clients, or "" if it has no
-// access list.
+// onlyFor returns ", for " and a volume's allowed clients, to append to a message. It returns "" if
+// the volume has no access list.
 func onlyFor(a *metadata.Access) string {
 	if !a.Listed() {
 		return ""
@@ -182,9 +181,9 @@ func onlyFor(a *metadata.Access) string {
 	return ", for " + formatAccessList(a)
 }
 
-// sendAccessChange changes the access list of v, and warns of new entries that any client can
-// claim. While the cluster or the volume's gateway is too old for client/ID entries, which require
-// a certificate, it stores just the ID, which does not.
+// sendAccessChange changes the access list of v, and warns of new entries that any client could
+// impersonate. An entry of the form client/ID requires a TLS certificate. If the cluster or the
+// volume's gateway is too old for that form, the bare ID is stored, which requires none.
 func sendAccessChange(ctx context.Context, c *cli.Context, m *metadata.Client, v metadata.Volume, change metadata.AccessChange) (metadata.Volume, error) {
 	if _, err := change.Normalize(); err != nil { // an old leader would log an oversized change before rejecting it
 		return v, err
@@ -238,8 +237,8 @@ func sendAccessChange(ctx context.Context, c *cli.Context, m *metadata.Client, v
 	return changed, nil
 }
 
-// withLikelyRole returns entry with its role corrected if it looks like a mistyped ROLE/ID, or "".
-// Such an entry is still valid: it may be the common name of a certificate of another CA.
+// withLikelyRole returns a correction for an access list entry that looks like a mistyped ROLE/ID,
+// or "". The entry is valid as typed: it may be the common name in another CA's certificate.
 func withLikelyRole(entry string) string {
 	role, id, found := strings.Cut(entry, "/")
 	if !found || slices.Contains(certs.Roles, certs.Role(role)) {

@@ -53,9 +53,9 @@ func undeleteVolumeCommand() *cli.Command {
 //
 // When the command returns, a gateway that can reach the metadata service has closed the volume and
 // disconnected its clients, because it renews its lease every metadata.RenewEvery. A gateway that
-// cannot reach the service has lost its lease. It no longer returns zeroes for groups that have no
-// copies yet, and it can write only until the segment daemons learn that they must drop their
-// copies. In both cases, new connections by name reach whichever volume has that name by then.
+// cannot reach the service has lost its lease. It no longer serves zeroes for unallocated parts of
+// the volume, and it can write only until the segment daemons learn of the deletion. In both cases,
+// new connections by name reach whichever volume has that name by then.
 func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	find, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
@@ -132,9 +132,9 @@ func resolveForDelete(ctx context.Context, m *metadata.Client, name string, perm
 		name, v.ID, deleted.ID)
 }
 
-// describeFullNodes describes the nodes that are too full for new groups, on which the service may
-// reclaim the space of deleted volumes (H24). It returns "" if groups with quorum q can be placed
-// elsewhere and no disk is nearly full, or if that is unknown.
+// describeFullNodes returns a message about nodes that are so full that the cluster may purge
+// deleted volumes early to free space (H24). It returns "" if new protection groups with quorum q
+// fit elsewhere and no disk is nearly full, or if that cannot be determined.
 func describeFullNodes(ctx context.Context, m *metadata.Client, q metadata.Quorum) string {
 	settings, err := m.Settings(ctx)
 	if err != nil {

@@ -24,13 +24,11 @@ type keysJSON struct {
 	DataKeys []dataKeyJSON `json:"data_keys"`
 }
 
-// dataKeyJSON is a data key in JSON output.
 type dataKeyJSON struct {
 	Number int    `json:"number"`
 	Use    string `json:"use"`
 }
 
-// holderJSON is a key holder in JSON output.
 type holderJSON struct {
 	Number int    `json:"number"`
 	Name   string `json:"name"`
@@ -174,7 +172,7 @@ func printHolders(c *cli.Context, v *metadata.Volume) error {
 	})
 }
 
-// dataKeyUse describes what a data key is still needed for.
+// dataKeyUse describes which of a volume's data is still encrypted with data key n.
 func dataKeyUse(v *metadata.Volume, n block.KeyNumber) string {
 	switch size := v.Geometry.Size; {
 	case n == v.Keys.Newest():
@@ -343,7 +341,7 @@ func encryptedFor(k *metadata.Keys) (names []string) {
 	return names
 }
 
-// predecessorsTimeout bounds how long a change of holders waits for the backup store.
+// predecessorsTimeout bounds the backup store requests that follow a change of key holders.
 const predecessorsTimeout = 30 * time.Second
 
 // hasBackup reports whether the cluster is known to have a backup store.
@@ -352,10 +350,10 @@ func hasBackup(ctx context.Context, m *metadata.Client) bool {
 	return err == nil && address != ""
 }
 
-// forPredecessors calls run, which acts on the backups of the volumes that v replaced in a rollback
-// or restore, if the cluster has a backup. Only the backup store records whether there are such
-// volumes, because v.Origin is cleared once it is no longer needed. The change to v itself has
-// succeeded, so a failure is only a warning.
+// forPredecessors calls run, if the cluster has a backup store, to act on the backups of the
+// volumes that v replaced in a rollback or restore. Only the store knows whether there are any,
+// because v.Origin is eventually cleared. A failure is only a warning, because the caller has
+// already changed v's own keys.
 func forPredecessors(ctx context.Context, c *cli.Context, m *metadata.Client, v *metadata.Volume, run func(context.Context, *restore.Client) error) {
 	ctx, cancel := context.WithTimeout(ctx, predecessorsTimeout)
 	defer cancel()
@@ -369,7 +367,8 @@ func forPredecessors(ctx context.Context, c *cli.Context, m *metadata.Client, v 
 	}
 }
 
-// warnAboutPredecessorKeys warns if a holder that was removed from a volume still holds the keys of older snapshots.
+// warnAboutPredecessorKeys warns if a key holder that was just removed can still decrypt snapshots
+// from before the volume was rolled back or restored.
 func warnAboutPredecessorKeys(ctx context.Context, c *cli.Context, m *metadata.Client, before, now *metadata.Volume) {
 	for _, h := range before.Keys.Holders {
 		if !slices.ContainsFunc(now.Keys.Holders, func(x metadata.KeyHolder) bool { return x.Number == h.Number }) {

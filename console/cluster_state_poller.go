@@ -24,8 +24,7 @@ const (
 	// viewedFor is how long after a request a page counts as being viewed.
 	viewedFor = 15 * time.Second
 	// pollTimeout is the timeout for a poll. A new leader is elected within seconds.
-	pollTimeout = 4 * time.Second
-	// saveInterval is how often charts are saved.
+	pollTimeout  = 4 * time.Second
 	saveInterval = 5 * time.Minute
 	// maxEvents limits the events that are kept, and maxViews the pages that count as being
 	// viewed.
@@ -36,7 +35,8 @@ const (
 // Cluster is the console's interface to the metadata service.
 type Cluster interface {
 	Status(ctx context.Context) (metadata.Status, error)
-	// EventsAfter returns the events recorded after the one with time last, or all events.
+	// EventsAfter returns the cluster events that follow the one recorded at time last. If there is no
+	// such event, it returns all events.
 	EventsAfter(ctx context.Context, last time.Time) ([]metadata.Event, error)
 	MapVolumes(ctx context.Context, volumes []block.VolumeID) (map[block.VolumeID]metadata.VolumeMap, error)
 	Settings(ctx context.Context) ([]metadata.SettingInForce, error)
@@ -111,8 +111,8 @@ func (w *poller) view(ctx context.Context, at *url.URL) (known *page.Known, next
 	return w.withMaps(ctx, known, at.Path), next
 }
 
-// withMaps fetches the heat maps that the page at path needs but known lacks, because polls fetch
-// maps only for recently viewed pages. It returns the updated cluster state.
+// withMaps fetches the volume heat maps that the page at path needs and that known lacks, because
+// polling fetches them only for recently viewed pages. It returns the updated cluster state.
 func (w *poller) withMaps(ctx context.Context, known *page.Known, path string) *page.Known {
 	lacks := func(k *page.Known) []block.VolumeID {
 		if k.Silence != "" {
@@ -159,7 +159,7 @@ func (w *poller) maps(ctx context.Context, volumes []block.VolumeID) map[block.V
 	return all
 }
 
-// linesLocked adds the traffic history of the given volumes to the map.
+// linesLocked adds each volume's traffic time series, one for each chart span, to the map to.
 func (w *poller) linesLocked(to map[block.VolumeID][]history.Line, volumes []block.VolumeID) {
 	for _, id := range volumes {
 		for _, s := range []history.Span{history.Hour, history.Day, history.Days90} {
@@ -170,8 +170,8 @@ func (w *poller) linesLocked(to map[block.VolumeID][]history.Line, volumes []blo
 	}
 }
 
-// update replaces the cluster state with a copy that the function what has modified. It calls what
-// with the lock held.
+// update copies the cached cluster state, lets the callback what modify the copy under the lock,
+// and makes the copy current.
 func (w *poller) update(what func(k *page.Known)) *page.Known {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -229,8 +229,8 @@ func (w *poller) poll(ctx context.Context) {
 	})
 }
 
-// events returns the events that follow the known ones. On an error it returns none, and the next
-// poll retries.
+// events fetches the cluster events that are newer than those in known. On an error it returns
+// none, and the next poll retries.
 func (w *poller) events(ctx context.Context, known []metadata.Event) []metadata.Event {
 	var last time.Time
 	if len(known) > 0 {

@@ -51,8 +51,8 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 type Config struct {
 	Cluster Cluster
 	Past    Past // nil disables reading the backup
-	// Charts is the data last passed to Keep, possibly by an earlier console. If it is empty, the
-	// charts start empty.
+	// Charts is the chart history that an earlier run saved through the Keep callback. It may be
+	// empty.
 	Charts []byte
 	// Keep saves the chart data. It is called periodically and at Close, and may be nil.
 	Keep func([]byte) error
@@ -316,7 +316,6 @@ func Still(known *page.Known) *Console {
 	return c
 }
 
-// fixedClock is a clock that always returns the same time.
 type fixedClock struct {
 	clock.Clock
 	now time.Time
@@ -324,7 +323,6 @@ type fixedClock struct {
 
 func (s fixedClock) Now() time.Time { return s.now }
 
-// noCluster is a Cluster whose calls all fail.
 type noCluster struct{}
 
 var errNoCluster = block.Errorf(block.Unavailable, "this console is not connected to a cluster")

@@ -101,8 +101,8 @@ type Name struct {
 	Growing bool
 }
 
-// NewAttachment asks the gateway to start an attachment. NBD_INFO_NAME then returns the name to use
-// for reconnects.
+// NewAttachment, as the attachment ID in an export name, asks the gateway to assign an ID. The
+// gateway replies in NBD_INFO_NAME with the export name to use for reconnects.
 const NewAttachment = "new"
 
 const (

@@ -21,12 +21,11 @@ const (
 	clientFixed      = uint32(1) // NBD_FLAG_C_FIXED_NEWSTYLE
 	clientNoZeroes   = uint32(2)
 	replyHeaderBytes = 20
-	// maxReplyBytes bounds the data of one reply.
-	maxReplyBytes = 64 << 10
-	errorFlag     = uint32(1 << 31)
-	errPolicy     = errorFlag + 2
-	errInvalid    = errorFlag + 3
-	errTLS        = errorFlag + 5
+	maxReplyBytes    = 64 << 10
+	errorFlag        = uint32(1 << 31)
+	errPolicy        = errorFlag + 2
+	errInvalid       = errorFlag + 3
+	errTLS           = errorFlag + 5
 )
 
 // ReadOnly is NBD_FLAG_READ_ONLY, the bit in Export.Flags that makes the kernel refuse writes.
@@ -57,8 +56,8 @@ func (c ctxConn) Close() error {
 	return c.Conn.Close()
 }
 
-// connect connects and reads the server's greeting, within the deadline of greetCtx. ctx governs
-// everything that follows on the connection.
+// connect dials the gateway and reads its NBD greeting, within the deadline of greetCtx. Later I/O
+// on the connection fails once ctx ends.
 func (a Address) connect(ctx, greetCtx context.Context) (ctxConn, error) {
 	nc, err := a.dial(greetCtx)
 	if err != nil {
@@ -85,7 +84,6 @@ func (a Address) connect(ctx, greetCtx context.Context) (ctxConn, error) {
 	return c, nil
 }
 
-// connectWithTimeout connects and waits at most greetingTimeout for the server's greeting.
 func (a Address) connectWithTimeout(ctx context.Context) (ctxConn, error) {
 	greetCtx, cancel := context.WithTimeout(ctx, greetingTimeout)
 	defer cancel()
@@ -118,9 +116,9 @@ func Ask(ctx context.Context, a Address, name string) (Export, error) {
 	return e, err
 }
 
-// Go opens a volume, and returns the connection for its requests, which is a socket or a
-// *tlsconn.Conn. Error kinds: those of Ask, and Stale if the client may no longer resume its
-// attachment (A12).
+// Go opens a volume with NBD_OPT_GO, and returns the connection, a socket or a *tlsconn.Conn. Error
+// kinds: those of Ask, and Stale if the client may not reconnect because its cached data may be out
+// of date (A12).
 func Go(ctx context.Context, a Address, name string) (net.Conn, Export, error) {
 	c, err := a.connectWithTimeout(ctx)
 	if err != nil {

@@ -173,8 +173,8 @@ func (d *Driver) Connect(v Device) (Index, error) {
 	return 0, block.Errorf(block.Unavailable, "the nbd driver created a device, but did not report its index")
 }
 
-// Check returns nil if a device can be reconfigured. A disconnected device cannot, although it
-// exists for as long as it is mounted. Error kind: NotFound.
+// Check returns nil if a device can be reconfigured, and NotFound if not. A device that was
+// disconnected cannot be, although the kernel keeps it for as long as it is mounted.
 func (d *Driver) Check(i Index, backend string) error {
 	return d.reconfigure(i, backend, func(*netlink.AttributeEncoder) {})
 }
@@ -201,10 +201,10 @@ func (d *Driver) Resize(i Index, backend string, size block.ByteCount) error {
 // expireAfter is how long requests in flight survive after Expire.
 const expireAfter = time.Second
 
-// Expire switches between failing requests and letting them wait. With a timeout of 0, it fails all
-// requests that are waiting for a socket, and all new ones. That includes requests that were lost
-// with a dead socket, which the timeout set by Patience does not cover. With a nonzero timeout,
-// requests wait again. In both cases the driver's timeout overwrites the device's io_timeout.
+// Expire sets how long requests wait while the device has no socket. With a timeout of 0, all
+// waiting and new requests fail. Unlike with Patience, so do requests that were already sent on a
+// dead socket. With a nonzero timeout, requests wait again. Either way the driver overwrites the
+// device's io_timeout in sysfs.
 func (d *Driver) Expire(i Index, backend string, timeout time.Duration) error {
 	after := time.Duration(0)
 	if timeout == 0 {
@@ -276,7 +276,6 @@ func parseIndex(data []byte) (Index, error) {
 	return 0, errors.Join(a.Err(), block.Errorf(block.Invalid, "a message from the nbd driver has no device index"))
 }
 
-// kernelError wraps an error from the kernel, and assigns it a kind.
 func kernelError(err error, what string, args ...any) error {
 	kind := block.Unavailable
 	switch {

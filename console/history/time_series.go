@@ -23,7 +23,7 @@ const (
 // Span is the period that a time series covers.
 type Span int
 
-// The spans.
+// The periods that a chart can show.
 const (
 	Hour Span = iota
 	Day
@@ -36,7 +36,7 @@ func (s Span) Step() time.Duration {
 	return [...]time.Duration{10 * time.Second, 4 * time.Minute, 6 * time.Hour}[s]
 }
 
-// Point is the client traffic during one step, as rates per second.
+// Point is the client traffic during one interval of a time series, as rates per second.
 type Point struct {
 	Known         bool
 	Read, Written float32 // bytes
@@ -66,8 +66,8 @@ type sample struct {
 	traffic *metadata.Traffic
 }
 
-// since returns the traffic since the previous sample. The first sample yields none, because its
-// counts may be days old.
+// since returns a volume's traffic since the previous sample of its cumulative counters. The first
+// sample yields none, because the counters may cover days.
 func (c *sample) since(epoch block.VolumeEpoch, now *metadata.Traffic) metadata.Traffic {
 	switch {
 	case now == nil:
@@ -124,8 +124,8 @@ func (b *Book) Note(now time.Time, volumes []metadata.VolumeStatus) {
 	b.of(block.VolumeID{}, now, true).note(now, &all)
 }
 
-// of returns a volume's time series, and creates them if the volume is busy. It returns nil if the
-// volume has none and either is idle or would exceed maxVolumes.
+// of returns a volume's time series. If there are none, it creates them, provided that the volume
+// has requests (busy) and maxVolumes leaves room. Otherwise it returns nil.
 func (b *Book) of(id block.VolumeID, now time.Time, busy bool) *lines {
 	l := b.lines[id]
 	if l == nil && busy {

@@ -83,7 +83,7 @@ func (b *Book) unreadable() {
 	b.retain("")
 }
 
-// retain locks out each user of the last valid file whose line is not in text, unchanged.
+// retain keeps only those users of the last valid password file whose lines are unchanged in text.
 func (b *Book) retain(text string) {
 	b.mu.hashes = make(map[string][]byte)
 	for line := range strings.Lines(text) {

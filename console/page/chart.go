@@ -48,7 +48,7 @@ type mark struct {
 	Label string
 }
 
-// choice is a link to the same page with a different option selected.
+// choice is a link that reloads the page with another option, such as a chart's time span.
 type choice struct {
 	Name, Link string
 	Current    bool
@@ -94,8 +94,7 @@ func (k *view) charts(id block.VolumeID, span history.Span) []chart {
 	return []chart{latency, through}
 }
 
-// unit is a candidate unit for a chart. The chart uses the first in which its highest value is at
-// least 1.
+// unit is a unit for a chart's axis. A chart picks the first unit in which its peak is at least 1.
 type unit struct {
 	name string
 	size float64

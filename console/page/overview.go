@@ -42,7 +42,7 @@ type overview struct {
 	Events   []event
 }
 
-// fact is a labeled figure.
+// fact is a labeled value on the overview page, such as the number of working disks.
 type fact struct {
 	Name, Value string
 	Severity    severity

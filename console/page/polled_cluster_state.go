@@ -11,7 +11,7 @@ import (
 // Known is the cluster's state as the console last polled it.
 type Known struct {
 	Status metadata.Status
-	// Told is when the metadata service returned Status, or zero if it has not answered yet.
+	// Told is when the metadata service supplied the Status field, or zero if it has not yet.
 	Told time.Time
 	// Silence is the reason why the service is not answering now, or empty if it is.
 	Silence string
@@ -28,7 +28,7 @@ type Known struct {
 	Version string // the console's version
 }
 
-// view is a Known with the indexes that pages need.
+// view is the polled cluster state, with lookup tables for rendering pages.
 type view struct {
 	*Known
 	severities map[string]severity // worst problem of each subject, among those that affect copies or clients

@@ -81,7 +81,6 @@ func (k *view) problemsPage(query url.Values) any {
 // maxRelatedEvents limits the events shown on pages other than the event list.
 const maxRelatedEvents = 8
 
-// event is a cluster event, prepared for display.
 type event struct {
 	At            time.Time
 	Severity      severity

@@ -78,7 +78,8 @@ func (k *view) repair() repair {
 	return r
 }
 
-// incomplete describes what still needs repair when all disks work and none is catching up.
+// incomplete returns a summary of what still needs repair, such as "3 copies incomplete". It is for
+// when all disks are up and none is catching up.
 func (k *view) incomplete(unrepaired int) (severity, string) {
 	lacking, reduced, changes := 0, 0, 0
 	for i := range k.Status.Volumes {

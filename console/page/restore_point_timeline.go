@@ -19,7 +19,7 @@ type Past struct {
 	Moments []time.Time // restore points, oldest first
 	Names   []Named     // snapshots
 	Lost    []Span      // periods whose writes the backup store has lost
-	// Why is the reason why the backup cannot be read, or empty.
+	// Why is the error message if the volume's backup cannot be read, and otherwise empty.
 	Why string
 }
 
@@ -227,14 +227,14 @@ func (p *restorePage) find(k *view, past *Past, zone string) {
 // maxClockSkew is how far in the future a time may be, to allow for clock skew.
 const maxClockSkew = time.Minute
 
-// reaches reports whether there is a restore point in or before the given second.
+// reaches reports whether the backup goes back far enough to restore to the second at.
 func (p *Past) reaches(at time.Time) bool {
 	return len(p.Moments) > 0 && p.Moments[0].Before(at.Truncate(time.Second).Add(time.Second))
 }
 
-// Pinned returns the URL of the restore page with an absolute time in place of one that was typed
-// in another form, such as "10m ago". Reloading that URL then shows the same second. Pinned returns
-// "" if the URL needs no change.
+// Pinned returns the restore page's URL with a typed time such as "10m ago" replaced by an absolute
+// one, so that reloading the page shows the same restore point. It returns "" if the URL needs no
+// change.
 func Pinned(known *Known, at *url.URL, now time.Time) string {
 	query := at.Query()
 	text := query.Get("time")

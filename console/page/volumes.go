@@ -16,8 +16,8 @@ import (
 // overviewVolumes limits the volumes shown on the overview (V9).
 const overviewVolumes = 20
 
-// lateThreshold returns the lag from which a backup is shown as behind. While clients write, the lag
-// normally reaches backup-every plus the time of an upload.
+// lateThreshold returns the lag from which a backup is shown as behind. While clients write, the
+// lag normally reaches the backup-every setting plus the duration of one upload.
 func (k *view) lateThreshold() time.Duration {
 	const upload = 15 * time.Second
 	for _, s := range k.Settings {
@@ -43,7 +43,7 @@ type volume struct {
 	Map    heatMap
 }
 
-// backupLabels has the text for the states of a backup that are not shown by their name.
+// backupLabels has display text for backup states. A state that is not listed is shown by name.
 var backupLabels = map[metadata.BackupState]string{
 	metadata.BackupComplete:  "up to date",
 	metadata.BackupPending:   "waiting for an upload",
@@ -66,8 +66,8 @@ func (k *view) volumeOf(vs *metadata.VolumeStatus) volume {
 			v.BackupLabel = "up to date"
 		}
 	}
-	// An attached volume's gateway reports the most accurate lag. Other states come from the
-	// metadata service's backup record.
+	// Prefer the lag that an attached volume's gateway has reported, which is the most accurate.
+	// Otherwise show the backup state that the metadata service has recorded.
 	if b := v.Backup; b != nil && !v.Late && (b.State != metadata.BackupRunning || v.BackupLabel == "") {
 		v.BackupLabel = cmp.Or(backupLabels[b.State], string(b.State))
 		v.Faulty = b.State != metadata.BackupComplete && b.State != metadata.BackupRunning

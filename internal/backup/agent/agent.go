@@ -31,7 +31,7 @@ import (
 const (
 	// metadataTimeout bounds one request to the metadata service.
 	metadataTimeout = 10 * time.Second
-	// defaultPollEvery is far below record.TaskLease.
+	// defaultPollEvery must be far below record.TaskLease, because each poll renews task leases.
 	defaultPollEvery = 2 * time.Second
 	// abandonAfter is how long a shutdown waits for cancelled work. A system call on a hung mount cannot
 	// be cancelled, and must not keep the process from exiting.
@@ -47,8 +47,8 @@ type Metadata interface {
 	NoteBackup(ctx context.Context, t metadata.BackupTrouble) error
 }
 
-// Volumes opens detached volumes. While it opens one, it must call Agent.Open, and Agent.Origin if
-// the volume was made from a restore point.
+// Volumes lets the agent open volumes that no client is using. While opening one, an implementation
+// must call Agent.Open, and also Agent.Origin if the volume is restored or cloned.
 type Volumes interface {
 	// Open opens a volume without a client, and returns the new volume epoch. A client may take the
 	// volume over at any time. The caller must call release. Error kind: Held if the volume is in
@@ -66,17 +66,17 @@ type Config struct {
 	Metadata  Metadata
 	OpenStore StoreOpener
 	// LegacyExpire deletes the expired backups of deleted volumes. It is called daily while the
-	// cluster is below record.Level, and may be nil.
+	// cluster version is too old for backup records (record.Level). It may be nil.
 	LegacyExpire func(ctx context.Context, p upload.Plan) error
 
 	Clock  clock.Clock
 	Logger *slog.Logger
-	// Uplink configures the uploader. The agent also uses its Rand, and sets its Records, Cluster,
-	// Bulk and Damaged.
+	// Uplink configures the uploader. The agent also takes its random numbers from Uplink.Rand, and
+	// overwrites the fields Records, Cluster, Bulk and Damaged.
 	Uplink uploadapi.Options
 	// PollEvery is the interval between polls. The default is 2 seconds.
 	PollEvery time.Duration
-	// CompactAfter replaces upload.Plan.Waits, unless it is 0.
+	// CompactAfter, unless it is 0, overrides how much uploaded data may await compaction.
 	CompactAfter block.ByteCount
 }
 
@@ -98,14 +98,15 @@ type Agent struct {
 	origins originSet
 	health  storeMonitor
 
-	// polling is stopped after working, because sessions still upload after their volumes are
-	// closed.
+	// working runs the tasks, and polling the polls of the metadata leader. polling is stopped last,
+	// because uploads continue after their volumes are closed.
 	polling, working group
 	wakePoll         signal
 	started          atomic.Bool
 }
 
-// New returns an agent that polls, but takes no tasks before Start. The caller must call Close.
+// New returns an agent that polls the metadata leader, but accepts no backup tasks until Start is
+// called. The caller must call Close.
 func New(cfg Config) *Agent {
 	cfg.PollEvery = cmp.Or(cfg.PollEvery, defaultPollEvery)
 	if cfg.Uplink.Rand == nil {
@@ -135,7 +136,7 @@ func New(cfg Config) *Agent {
 	return a
 }
 
-// Start makes the agent take tasks, and report whether this gateway can use the store.
+// Start makes the agent accept backup tasks from the leader, and monitor the backup store.
 func (a *Agent) Start(volumes Volumes) {
 	a.started.Store(true)
 	a.tasks.accept(volumes)
@@ -145,8 +146,8 @@ func (a *Agent) Start(volumes Volumes) {
 	a.wakePoll.raise()
 }
 
-// Stop cancels the tasks and waits until they have released their volumes, but at most for abandonAfter.
-// Uploads continue.
+// Stop cancels the backup tasks, and waits up to abandonAfter for them to release their volumes.
+// Uploads of open volumes continue.
 func (a *Agent) Stop() {
 	a.tasks.accept(nil)
 	a.working.cancel()

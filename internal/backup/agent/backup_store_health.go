@@ -22,8 +22,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/upload"
 )
 
-// The backup records show which work is pending. This file reports what only a gateway can know: that
-// it cannot use the store.
+// The metadata service knows which backup work is pending. This file reports what only a gateway
+// can know: that the gateway cannot use the backup store.
 
 const (
 	// monitorInterval is how often a gateway checks that it can use the store, and how long a probe
@@ -33,8 +33,8 @@ const (
 	monitorRetry    = 3 * time.Second
 	// failureThreshold is how long the upload of an open volume may fail before that is reported.
 	failureThreshold = 20 * time.Second
-	// pendingRounds is for how many rounds of monitorInterval after a failed upload a detached
-	// volume is still reported as waiting for the store.
+	// pendingRounds is how many monitorIntervals a detached volume is still reported as waiting for
+	// the backup store after its upload has failed.
 	pendingRounds = 30
 	// listPerVolume is the pause, per volume in the cluster, between a gateway's listings of all
 	// volumes. Every gateway makes them. With 4,096 volumes the pause is about 30 seconds.
@@ -44,7 +44,7 @@ const (
 // storeMonitor is this gateway's view of the store.
 type storeMonitor struct {
 	wake signal
-	// Only monitorLoop uses these. See Agent.pendingDetached.
+	// The cached result of Agent.pendingDetached. Only monitorLoop uses these fields.
 	pendingCache      []pendingVolume
 	pendingCacheUntil time.Duration
 
@@ -87,7 +87,7 @@ func (h *storeMonitor) suspectStore() {
 	h.suspect = true
 }
 
-// block stops taking tasks until the monitor finds the store usable.
+// block keeps the agent from accepting backup tasks until the store is found usable again.
 func (h *storeMonitor) block() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -100,7 +100,7 @@ func (h *storeMonitor) unusable() bool {
 	return h.blocked
 }
 
-// taskFailed logs a failure, unless the previous task of the kind failed in the same way.
+// taskFailed logs a backup task's failure, at debug level if it repeats the last one of its kind.
 func (h *storeMonitor) taskFailed(log *slog.Logger, t record.Task, err error) {
 	text, level := withoutRequestDetails(err), slog.LevelWarn
 	h.mu.Lock()
@@ -112,7 +112,8 @@ func (h *storeMonitor) taskFailed(log *slog.Logger, t record.Task, err error) {
 	log.Log(context.Background(), level, "a backup task has failed, and will be tried again", "task", t.Kind.String(), "volume", t.Name, "err", err)
 }
 
-// round starts a round of the monitor. It returns the waiting detached volumes, and whether to probe the store.
+// round starts a periodic check of the backup store. It returns the detached volumes that await
+// upload, and whether a recent failure calls for a test request.
 func (h *storeMonitor) round() (detached []pendingVolume, suspect bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -171,8 +172,8 @@ func (a *Agent) monitorLoop(ctx context.Context) {
 	}
 }
 
-// inspectStore returns why backups cannot be stored, and the volumes that are affected. If the store
-// works and the cluster is below record.Level, it returns the volumes that have no backup yet.
+// inspectStore returns why backups cannot be stored, and the volumes affected. If the store works
+// but the cluster is too old for backup records, it returns the volumes that have no backup yet.
 func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string, trouble error) {
 	detached, suspect := a.health.round()
 	names, all, trouble := failingVolumes(a.archive.Status(), p.Spare, a.clock.Now())
@@ -207,7 +208,7 @@ func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string
 	return names, trouble
 }
 
-// pendingDetached returns the detached volumes whose last writes the store may lack, according to their records.
+// pendingDetached returns the detached volumes whose last writes may not be backed up yet.
 func (a *Agent) pendingDetached(ctx context.Context) []pendingVolume {
 	h := &a.health
 	if now := a.clock.Elapsed(); now >= h.pendingCacheUntil {
@@ -233,7 +234,8 @@ func affectsOneVolume(err error) bool {
 		func(k block.Kind) bool { return errors.Is(err, k) })
 }
 
-// failingVolumes returns the open volumes that cannot be stored, and why. all means that the cause affects every volume.
+// failingVolumes returns the open volumes whose uploads keep failing, and why. all is set if the
+// cause affects every volume.
 func failingVolumes(open []upload.Status, spare bool, now time.Time) (names []string, all bool, trouble error) {
 	for _, s := range open {
 		full := spare && errors.Is(s.Err, block.NoSpace)

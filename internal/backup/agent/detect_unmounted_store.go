@@ -17,7 +17,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
 )
 
-// initRecorder is the part of the metadata service that records where a backup has begun.
+// initRecorder is the part of the metadata client that records which directory holds the backup.
 type initRecorder interface {
 	ClusterInfo(ctx context.Context) (metadata.ClusterInfo, error)
 	BackupBegun(ctx context.Context, gateway metadata.GatewayID, directory string) error
@@ -33,9 +33,9 @@ type mountCheck struct {
 	createAt string             // the address at which this gateway must create the cluster's directory, or empty
 }
 
-// check rejects a directory store unless it holds the cluster's backup, or this gateway is the one
-// that starts the backup there. committed is the address that the cluster has committed as holding the
-// backup. A command that stores nothing may use any other directory.
+// check rejects a backup directory that lacks the cluster's backup, as an unmounted one would,
+// unless this gateway is the first to back up there. committed is the address that the metadata
+// service has on record for the backup. A command that only reads may use any other directory.
 func (b *mountCheck) check(ctx context.Context, address, committed string) error {
 	at, err := objstore.ParseAddress(address)
 	if err != nil || at.Folder == "" || at.Spare || b.gateway == "" && committed != address {

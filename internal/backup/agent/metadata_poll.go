@@ -15,9 +15,9 @@ import (
 // reports within a minute, but loses the uncommitted ones if it fails.
 const repeatAfter = 2 * time.Minute
 
-// A gateway records a step back of the cluster's clock if its size is between these bounds (K35). A
-// longer one probably corrects a clock that had jumped ahead, and so repeats hardly any time. Recording
-// it would delay the expiry of every volume's restore points by its length.
+// A gateway records that the cluster's clock was set back only if the step is between these bounds
+// (K35). A larger step probably corrects a clock that had jumped ahead, and recording it would
+// delay the expiry of all restore points by the size of the step.
 const (
 	minStepBack = time.Minute
 	maxStepBack = 24 * time.Hour
@@ -53,8 +53,8 @@ func (s *clusterState) get() (c record.Cluster, known bool) {
 	return s.cluster, s.known
 }
 
-// observe records the leader's reply c to a request that was sent at clock reading sent. It reports
-// whether the generation or the ownership has changed.
+// observe records c, the leader's reply to a request that was sent at monotonic time sent. It
+// reports whether the backup store's generation or ownership has changed.
 func (s *clusterState) observe(c record.Cluster, sent time.Duration) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,8 +67,8 @@ func (s *clusterState) observe(c record.Cluster, sent time.Duration) (changed bo
 	if c.Now.IsZero() {
 		return changed
 	}
-	// The leader read its clock between sent and now. The estimate starts at the local clock and
-	// moves only far enough to fit that interval, so a slow reply does not disturb it (K35).
+	// The leader read its clock between sent and now. Move our estimate of that clock only as far as
+	// needed to fit this interval, so that a slow reply does not disturb it (K35).
 	before := s.base
 	if before.IsZero() {
 		s.base = s.clock.Now().Round(0).Add(-now)
@@ -96,7 +96,7 @@ func (s *clusterState) lastSetBack() time.Time {
 	return s.setBackFrom
 }
 
-// queue replaces a volume's report.
+// queue saves a volume's upload progress for the next poll, replacing any earlier report.
 func (s *clusterState) queue(r record.Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,7 +162,7 @@ func (a *Agent) poll(ctx context.Context) error {
 	return nil
 }
 
-// observe records the cluster's state, and wakes whatever depends on a change.
+// observe records the leader's reply, and wakes the loops that a change of backup store affects.
 func (a *Agent) observe(c record.Cluster, sent time.Duration) {
 	if !a.state.observe(c, sent) {
 		return

@@ -92,8 +92,8 @@ func NewPlan(m Settings, c clock.Clock, open StoreOpener, gateway metadata.Gatew
 	}
 }
 
-// applySpareRetention sets the retention of a store that takes only spare disk space. The retention
-// shrinks once the store is half full.
+// applySpareRetention sets the retention for a backup store that may use only spare disk space. The
+// retention shrinks once half of that space is used.
 func applySpareRetention(p *upload.Plan) {
 	s, ok := p.Store.(*dir.Spare)
 	if !ok {

@@ -21,8 +21,8 @@ import (
 
 // A restored volume reads from its origin, the restore point that it was made from. When the
 // cluster's backup store changes, the volume switches to the new store once its origin has been
-// verified there (K33). The check task commits the new address to the metadata. This file switches
-// open volumes, which would otherwise keep the address that they were opened with.
+// verified there (K33). A backup check commits the new address to the metadata service. This file
+// switches the volumes that are already open, which would otherwise keep using the old address.
 
 // originRecheckInterval is how often a new store that lacks an open volume's origin is looked at again. The
 // operator may still be copying the objects.
@@ -52,7 +52,7 @@ func (f *originSet) list() []*originStore {
 	return byVolume(f.all)
 }
 
-// attach wraps v so that it reports its origin's current store address to the uploader.
+// attach wraps a restored volume so that it tells the uploader which store it now restores from.
 func (f *originSet) attach(v uploadapi.Volume) uploadapi.Volume {
 	x := f.of(v.Volume().ID)
 	if x == nil {
@@ -67,7 +67,7 @@ type volumeWithOrigin struct {
 	store *originStore
 }
 
-// uplinkVolume can be embedded, although the interface has a method named Volume.
+// uplinkVolume is an alias for embedding: a field named Volume would hide the Volume method.
 type uplinkVolume = uploadapi.Volume
 
 func (v volumeWithOrigin) Cut() volume.Cut {
@@ -107,8 +107,8 @@ func (o trackedOrigin) Fill(ctx context.Context, g block.PGIndex, first block.In
 	return o.reportFault(o.Origin.Fill(ctx, g, first, to))
 }
 
-// reportFault returns err. If err is the first missing or damaged object since the volume was
-// opened, reportFault also reports it in the background.
+// reportFault returns err, the result of a read from the backup. The first time that err shows a
+// missing or damaged object, reportFault also reports it to the cluster in the background.
 func (o trackedOrigin) reportFault(err error) error {
 	if view.Unreadable(err) && !errors.Is(err, pack.ErrFiller) && o.store.faulty.CompareAndSwap(false, true) {
 		o.agent.working.start(func(ctx context.Context) {
@@ -175,7 +175,7 @@ func (a *Agent) Origin(v *metadata.Volume, unlock view.Unlock) volume.Origin {
 	return trackedOrigin{reader, a, f}
 }
 
-// connect opens the store that the volume was opened with, unless the origin has a store already.
+// connect opens the backup store that a restored volume reads from, unless f already has one.
 func (a *Agent) connect(ctx context.Context, f *originStore) error {
 	if f.store.Load() != nil {
 		return nil
@@ -198,8 +198,8 @@ func (a *Agent) oldStoreHasOrigin(ctx context.Context, f *originStore) bool {
 	return err == nil && len(found) > 0
 }
 
-// switchOrigin makes f read from the cluster's store s, if s has the origin's restore point. It
-// reports whether to try again soon.
+// switchOrigin makes a restored volume read from the cluster's current backup store s, if s has the
+// restore point that the volume was made from. It reports whether to try again soon.
 func (a *Agent) switchOrigin(ctx context.Context, f *originStore, s objstore.Store) (failed bool) {
 	if f.String() == s.String() {
 		f.store.Store(&s)
@@ -236,8 +236,8 @@ func (a *Agent) originLoop(ctx context.Context) {
 	}
 }
 
-// mustFill reports whether a volume's restore points stay incomplete until the volume has copied
-// all data from its origin. That is so if the backup at address cannot refer to the origin (K24).
+// mustFill reports whether a restored volume must copy all its data before its own backup is
+// complete. That is so if the backup at address cannot refer to the source restore point (K24).
 func (a *Agent) mustFill(id block.VolumeID, address string) bool {
 	f := a.origins.of(id)
 	if f == nil || !f.origin.Loose && f.String() == address {

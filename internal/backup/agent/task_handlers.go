@@ -23,18 +23,17 @@ import (
 // storeRetryTimeout is how long a task repeats a request that the store fails.
 const storeRetryTimeout = time.Minute
 
-// finalPublishTimeout bounds how long a publication delays a shutdown.
+// finalPublishTimeout bounds how long a shutdown waits to write metadata to the backup store.
 const finalPublishTimeout = 3 * time.Second
 
 // ErrNotBackedUp matches the errors for a cluster without a backup, and for a volume that is left out of it.
 var ErrNotBackedUp = errors.New("not backed up")
 
-// notBackedUpError matches ErrNotBackedUp.
 type notBackedUpError struct{ error }
 
 func (e notBackedUpError) Unwrap() []error { return []error{e.error, ErrNotBackedUp} }
 
-// usablePlan returns the plan, or why this process cannot use its store.
+// usablePlan returns the backup settings and store, or why this process cannot use the store.
 func (a *Agent) usablePlan() (upload.Plan, error) {
 	p, err := a.plan()
 	switch {
@@ -97,9 +96,9 @@ func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, vo
 	return err
 }
 
-// publish writes the changed records and the catalog. During an ownership conflict it skips the
-// ownership check, because the leader then assigns the task only if the cluster is to keep
-// publishing (K30).
+// publish writes changed volume metadata and the catalog to the backup store. If another cluster
+// also uses the store, publish skips the ownership check, because the leader then assigns this task
+// only if this cluster is to keep publishing (K30).
 func (a *Agent) publish(ctx context.Context, s objstore.Store, c record.Cluster) error {
 	if c.Ownership != record.Conflict {
 		if _, err := a.gate.Confirm(ctx, s); err != nil {
@@ -109,7 +108,7 @@ func (a *Agent) publish(ctx context.Context, s objstore.Store, c record.Cluster)
 	return catalog.Publish(ctx, a.records, s, c.Generation)
 }
 
-// publishLast publishes pending changes when a gateway shuts down, since it may be the last one.
+// publishLast writes pending metadata to the backup store at shutdown, in case no gateway remains.
 func (a *Agent) publishLast(ctx context.Context) {
 	if c, _ := a.state.get(); !c.Active || c.Address == "" || a.health.unusable() {
 		return
@@ -127,8 +126,8 @@ func (a *Agent) publishLast(ctx context.Context) {
 	}
 }
 
-// survey reports the volumes that have objects in the store, so that the cluster creates records
-// for backups that it does not know (K37). It also replaces a catalog that is missing or damaged.
+// survey lists the volumes in the backup store, and reports those that the cluster does not know,
+// so that it starts tracking their backups (K37). It also replaces a missing or damaged catalog.
 func (a *Agent) survey(ctx context.Context, s objstore.Store, c record.Cluster) error {
 	if _, err := a.gate.Confirm(ctx, s); err != nil {
 		return err
@@ -170,8 +169,8 @@ func (a *Agent) survey(ctx context.Context, s objstore.Store, c record.Cluster) 
 	return err
 }
 
-// check compares one volume's backup with its record (K38). It serves for the daily check, the
-// check that reads all data, and the first check in a generation (the adoption).
+// check compares a volume's stored backup with what the metadata service has recorded (K38). It
+// runs the daily check, the check that reads all data, and the first check after a change of store.
 func (a *Agent) check(ctx context.Context, s objstore.Store, t record.Task, c record.Cluster) error {
 	r, _, err := a.records.Record(ctx, t.Volume)
 	if errors.Is(err, block.NotFound) {
@@ -190,8 +189,8 @@ func (a *Agent) check(ctx context.Context, s objstore.Store, t record.Task, c re
 			return err
 		}
 	}
-	// Reading all data can take hours. It must not delay a first check, or hold a task slot while
-	// it waits.
+	// Reading all data can take hours. Skip it in the first check after a change of store, which must
+	// not be delayed, and never hold a task slot while waiting for a turn to read.
 	content := t.Content && !r.OwesAdoption()
 	if content {
 		select {
@@ -210,8 +209,8 @@ func (a *Agent) check(ctx context.Context, s objstore.Store, t record.Task, c re
 	return err
 }
 
-// moveOrigin commits s as the store from which a restored volume reads its origin, if s has that
-// restore point. Otherwise status keeps reporting that the old store is needed.
+// moveOrigin records that a restored volume now reads its source restore point from store s, if s
+// has that point. Otherwise 'sextant status' keeps reporting that the old store is needed.
 func (a *Agent) moveOrigin(ctx context.Context, s objstore.Store, r *record.Record) error {
 	v, err := a.cfg.Metadata.Volume(ctx, r.Volume.String())
 	if errors.Is(err, block.NotFound) || err == nil && v.Origin == nil {
@@ -226,10 +225,10 @@ func (a *Agent) moveOrigin(ctx context.Context, s objstore.Store, r *record.Reco
 	return a.records.MoveOrigin(ctx, r.Generation, r.Volume, s.String())
 }
 
-// Claim makes this cluster the owner of its store (K30). It returns the cluster's state before and
-// after. Gateways then check every backup, and upload a volume again if another cluster has written
-// to its backup. Error kinds: Held: the other cluster is still writing; Version; Invalid; those of
-// the store.
+// Claim makes this cluster the owner of a backup store that another cluster has also used (K30). It
+// returns the backup state before and after. Gateways then check every backup, and upload a volume
+// again if the other cluster has written to its backup. Error kinds: Held (the other cluster is
+// still writing), Version, Invalid, and those of the store.
 func (a *Agent) Claim(ctx context.Context) (before, after record.Cluster, err error) {
 	p, err := a.usablePlan()
 	if err != nil {
@@ -260,8 +259,8 @@ func (a *Agent) claim(ctx context.Context, s objstore.Store, c record.Cluster) (
 		return c, err
 	}
 	if _, err = a.records.Claim(ctx, c, claim); errors.Is(err, block.Stale) {
-		// The claim may have succeeded with its reply lost, or another gateway claimed the store
-		// first.
+		// Stale may mean success: our earlier claim was committed but its reply was lost, or another
+		// gateway of this cluster claimed the store first.
 		if now, again := a.records.Cluster(ctx); again == nil && now.Address == c.Address && now.Ownership == record.Owned {
 			err = nil
 		}

@@ -16,8 +16,8 @@ const (
 	// writes.
 	maxUploads     = 4
 	maxFullUploads = 2
-	// maxChecks bounds the running checks, including those that wait to confirm a fault. Only one
-	// check reads a history at a time.
+	// maxChecks bounds the running backup checks, including those that are waiting to see whether a
+	// fault persists. Only one of them inspects a backup's listings and indexes at a time.
 	maxChecks = 8
 	// maxRepairs bounds the attached volumes that are repaired at once.
 	maxRepairs = 4
@@ -57,7 +57,7 @@ func (r *taskRunner) accept(volumes Volumes) {
 	r.volumes = volumes
 }
 
-// snapshot returns the tasks' part of a poll.
+// snapshot returns the running tasks, the finished ones and the free slots, for the next poll.
 func (r *taskRunner) snapshot() (tasks []record.Task, ended []record.Outcome, slots map[record.TaskKind]int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,7 +72,7 @@ func (r *taskRunner) snapshot() (tasks []record.Task, ended []record.Outcome, sl
 	return tasks, slices.Clone(r.ended), slots
 }
 
-// delivered drops the n oldest outcomes.
+// delivered drops the n oldest task outcomes, which the leader has now received.
 func (r *taskRunner) delivered(n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,9 +104,9 @@ func (r *taskRunner) end(x *runningTask, o record.Outcome) {
 	r.ended = append(r.ended, o)
 }
 
-// cancelOutdated cancels the tasks of earlier generations, whose reports the leader would refuse.
-// It spares uploads, which restart by themselves, and claim and token tasks, which may have started
-// the new generation.
+// cancelOutdated cancels the tasks that began before the backup store's generation became g, since
+// the leader would refuse their results. It spares uploads, which restart by themselves, and the
+// store ownership tasks (claim and token), which may have started generation g.
 func (r *taskRunner) cancelOutdated(g record.Generation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -133,7 +133,8 @@ func (a *Agent) startTask(t record.Task, c record.Cluster) {
 	}
 	started := a.working.start(func(context.Context) {
 		o := record.Outcome{Task: t}
-		// A Stale error is not a failure: the leader assigns the task again if it is still needed.
+		// Stale means that the task's input is outdated, which is not a failure: the leader assigns the
+		// task again if it is still needed.
 		if err := a.runTask(ctx, t, c, volumes); err != nil && ctx.Err() == nil && !errors.Is(err, block.Stale) {
 			o.Error, o.Unable = record.Text(withoutRequestDetails(err)), errors.As(err, new(unableError))
 			a.health.taskFailed(a.log, t, err)

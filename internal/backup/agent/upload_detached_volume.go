@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// uploadStallTimeout is how long an upload task may make no progress before it gives up its slot. It exceeds
-	// the five minutes for which a session waits for a missing pack (K38).
+	// uploadStallTimeout is how long an upload task may make no progress before it fails. It must
+	// exceed the five minutes for which an upload waits for a missing pack to reappear (K38).
 	uploadStallTimeout = 7 * time.Minute
 	// fullUploadWait is how long a full upload waits for a slot before it hands the task back to
 	// the leader.
 	fullUploadWait = 10 * time.Second
-	// confirmEvery is how often a command renews its lease while it waits for a restore point.
+	// confirmEvery is how often a CLI command renews its volume lease while awaiting a restore point.
 	confirmEvery = 50 * time.Millisecond
 )
 
-// uploadTask keeps a detached volume open until the store has all its writes. The volume's session
-// then reports that the backup is final (K33).
+// uploadTask keeps a detached volume open until the backup store has all its writes. The uploader
+// then reports that to the metadata service (K33).
 func (a *Agent) uploadTask(ctx context.Context, s objstore.Store, t record.Task, volumes Volumes) error {
 	if _, err := a.gate.Confirm(ctx, s); err != nil {
 		return err
@@ -104,7 +104,7 @@ func (a *Agent) WhileOpen(ctx context.Context, volumes Volumes, v metadata.Volum
 	}
 	defer release()
 	a.archive.Hurry(v.ID, true)
-	// Requests for a restore point, and their answers, travel in lease renewals.
+	// Renew the volume's lease often, because renewals carry restore point requests and replies.
 	var renewing group
 	renewing.init()
 	defer renewing.stop()
@@ -131,10 +131,10 @@ func (a *Agent) checkMayWrite(ctx context.Context, v metadata.Volume) (record.Cl
 
 // Flushed is the result of Flush.
 type Flushed struct {
-	// Saved is the time of the last restore point that was stored, or zero if nothing was missing.
+	// Saved is the time of the last restore point uploaded, or zero if the backup was up to date.
 	Saved time.Time
-	// Pending means that the volume is attached, so the reset was only recorded. The volume's
-	// gateway performs it.
+	// Pending means that the requested full upload was only recorded, because the volume is attached.
+	// The volume's gateway performs it.
 	Pending bool
 }
 
@@ -180,10 +180,10 @@ const (
 	awaitMaxInterval = time.Second
 )
 
-// awaitSaved waits until the store has all writes of an open volume, and returns the upload's last
-// status. It keeps waiting while incomplete returns true for the store's address, even if no data is
-// queued. Unless stall is 0, it fails when the upload has made no progress for that long. Error kinds:
-// Unavailable; Closed: the upload has ended; those of the store.
+// awaitSaved waits until the backup store has all writes of an open volume, and returns the
+// upload's last status. Even with no data queued, it keeps waiting while incomplete returns true
+// for the store's address. It fails after stall without progress, unless stall is 0. Error kinds:
+// Unavailable, Closed (the upload has ended), and those of the store.
 func awaitSaved(ctx context.Context, c clock.Clock, uploads func() []upload.Status, id block.VolumeID,
 	stall time.Duration, incomplete func(address string) bool) (upload.Status, error) {
 	var last upload.Status

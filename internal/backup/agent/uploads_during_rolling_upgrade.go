@@ -24,10 +24,9 @@ const (
 	day         = 24 * time.Hour
 )
 
-// legacy is the state of legacyLoop.
 type legacy struct {
 	store string
-	// saved has, for each volume, the epoch at which the store was found to have all its writes.
+	// saved maps each volume to the epoch at which its backup was found to be up to date.
 	saved     map[block.VolumeID]block.VolumeEpoch
 	uploading map[block.VolumeID]bool
 	uploaded  chan legacyUpload
@@ -75,7 +74,7 @@ func (a *Agent) legacyLoop(ctx context.Context, volumes Volumes) {
 	}
 }
 
-// legacyUploads starts uploading the detached volumes whose last pack is from an earlier epoch.
+// legacyUploads starts uploading the detached volumes that were opened since their last backup.
 func (a *Agent) legacyUploads(ctx context.Context, l *legacy, p upload.Plan, volumes Volumes, all []metadata.Volume) {
 	if l.store != p.Store.String() {
 		l.store, l.saved = p.Store.String(), map[block.VolumeID]block.VolumeEpoch{}

@@ -95,7 +95,7 @@ func (c *Cluster) lead(st *state.State) {
 	c.Gate = storeowner.NewGate(c.Records, c.Clock)
 }
 
-// Copy starts a second cluster from a copy of the metadata, as a drill with copied machines does.
+// Copy starts a second cluster from a copy of the metadata, as if its machines had been cloned.
 func (c *Cluster) Copy() *Cluster {
 	c.t.Helper()
 	c.Sleep(time.Second) // it starts later than anything that the original has done
@@ -148,7 +148,7 @@ func (c *Cluster) Record(id block.VolumeID) record.Record {
 	return r
 }
 
-// At returns a volume's place in the cluster's store.
+// At returns a handle for reading a volume's backup in the cluster's store.
 func (c *Cluster) At(id block.VolumeID) view.Volume {
 	return view.Volume{Store: c.Store, Cluster: c.ID, ID: id}
 }

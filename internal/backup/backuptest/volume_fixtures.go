@@ -32,14 +32,14 @@ func (c *Cluster) Clone(name string, of metadata.Volume, p record.Point) metadat
 	return c.Create(name, &metadata.Origin{Store: c.Store.Address, Cluster: c.ID, Volume: of.ID, Name: of.Name, Moment: p.Number, Time: p.Time, LSN: p.LSN})
 }
 
-// Stored is a pack with one restore point. Point n writes random data to block n of group 1.
+// Stored is a test pack with one restore point. Point n writes random data to block n of group 1.
 type Stored struct {
 	record.Head
 	Key objstore.Key
 }
 
-// Upload does what a gateway does: it opens a volume, begins a session, stores n packs, closes the
-// volume, and commits that the backup is final.
+// Upload backs up a volume as a gateway would: it opens the volume, begins an upload session,
+// stores n packs, closes the volume, and commits that the backup has every write.
 func (c *Cluster) Upload(v metadata.Volume, n int) []Stored {
 	c.t.Helper()
 	ctx := c.t.Context()
@@ -59,7 +59,7 @@ func (c *Cluster) Upload(v metadata.Volume, n int) []Stored {
 	return all
 }
 
-// Put stores the first n packs of a session, a second apart, without reporting them to the cluster.
+// Put stores the first n packs of upload session s, a second apart, without telling the cluster.
 func (c *Cluster) Put(v metadata.Volume, s record.Session, follows record.Head, n int) (all []Stored) {
 	c.t.Helper()
 	b := pack.NewBuilder()

@@ -31,11 +31,12 @@ type Cluster interface {
 // publishConcurrency is how many volumes are published concurrently.
 const publishConcurrency = 8
 
-// Publish stores the changed records and then the catalog, and reports that to the cluster (K34). It may
-// be repeated, or run twice at once. A volume that fails does not keep the others from being published.
+// Publish writes the metadata records of changed volumes to the backup store, then the catalog of
+// all volumes, and reports that to the cluster (K34). It may be repeated, or run twice at once. A
+// volume that fails does not block the others.
 //
-// s must be the store of generation g, and the caller must have checked that it is mounted (K25) and
-// that the cluster owns it (K30). Error kinds: Stale: the generation has changed; those of the store.
+// s must be the store of generation g. The caller must have checked that s is mounted (K25) and
+// owned by the cluster (K30). Error kinds: Stale (g is outdated), and those of the store.
 func Publish(ctx context.Context, c Cluster, s objstore.Store, g record.Generation) error {
 	for {
 		p, err := c.Publication(ctx)
@@ -47,8 +48,8 @@ func Publish(ctx context.Context, c Cluster, s objstore.Store, g record.Generati
 		}
 		w := writer{s, p.Cluster}
 		done, failed := w.volumes(ctx, p.Changed)
-		// Readers notice a record that is older than its catalog entry, so a failed record need not
-		// delay the catalog.
+		// Write the catalog even if a volume's record could not be written. Readers can tell that such a
+		// record is outdated, because its catalog entry is newer.
 		var catalog record.Revision
 		if !p.More {
 			if err = w.catalog(ctx, &p); err == nil {
@@ -65,13 +66,13 @@ func Publish(ctx context.Context, c Cluster, s objstore.Store, g record.Generati
 	}
 }
 
-// writer writes one publication.
+// writer writes one batch of changed cluster metadata to the backup store.
 type writer struct {
 	store   objstore.Store
 	cluster record.Cluster
 }
 
-// volumes returns the revisions that it has stored, and the first failure.
+// volumes writes the changed volumes' records. It returns those written, and the first failure.
 func (w writer) volumes(ctx context.Context, changed []record.Changed) (done []record.VolumeRevision, err error) {
 	errs := make([]error, len(changed))
 	var tasks errgroup.Group
@@ -100,13 +101,13 @@ func (w writer) volume(ctx context.Context, x *record.Changed) error {
 	if err != nil {
 		return err
 	}
-	// A volume that has no backup to restore needs a record only if the store already has objects of it.
+	// This volume has no backup to restore, so describe it only if the store has objects of it.
 	if r.Excluded || r.Erased || x.Record.State == record.Purged && (r.Empty || r.Size == 0) {
 		if found, err := objstore.First(ctx, w.store, pack.Root(at.Cluster, at.ID), "", 1); len(found) == 0 {
 			return err
 		}
 	}
-	// The record goes first. If the rest fails, readers see that the stored access list is outdated.
+	// Write the record first, so that readers can tell if the access list then fails to be written.
 	key, err := records(at).put(ctx, r.Revision, r)
 	if err != nil || r.Erased {
 		return err
@@ -129,16 +130,16 @@ func (w writer) volume(ctx context.Context, x *record.Changed) error {
 	return nil
 }
 
-// prune deletes old versions, and ignores failures: the next publication tries again, and a store
-// that refuses deletions must not make the publication fail.
+// prune deletes old versions of a catalog or volume record. It ignores failures: the next Publish
+// tries again, and a store that refuses deletions must not make Publish fail.
 func (w writer) prune(ctx context.Context, s series, written objstore.Key, keep int) {
 	if w.cluster.Ownership == record.Owned {
 		_ = s.prune(ctx, written, keep)
 	}
 }
 
-// recordOf returns the record to store. The cluster forgets a purged volume's settings once they are
-// published, so later records copy them from the previous one.
+// recordOf returns the volume record to write to the store. The cluster forgets the settings of a
+// permanently deleted volume, so those are copied from the previous record in the store.
 func recordOf(ctx context.Context, at view.Volume, x *record.Changed) (*Record, error) {
 	r := NewRecord(x)
 	if r.Size > 0 {
@@ -209,9 +210,9 @@ func (w writer) catalog(ctx context.Context, p *record.Publication) error {
 	return nil
 }
 
-// snapshots stores the snapshots whose objects are missing, and removes the objects of deleted ones.
-// r may be outdated by now. Every later change to a snapshot causes another publication, which
-// corrects what this one has done (K37).
+// snapshots writes an object to the store for each snapshot in r that lacks one, and removes the
+// objects of deleted snapshots. If r is outdated by now, that is harmless: every later change to a
+// snapshot causes another Publish, which corrects the store (K37).
 func (w writer) snapshots(ctx context.Context, at view.Volume, r *record.Record) error {
 	if len(r.Snapshots) == 0 && len(r.Unpinned) == 0 {
 		return nil
@@ -236,7 +237,7 @@ func (w writer) snapshots(ctx context.Context, at view.Volume, r *record.Record)
 		if err != nil {
 			return err
 		}
-		// An object that has appeared since the listing may be that of a newer snapshot with this name.
+		// Keep an object that has appeared since the listing: it may be a newer snapshot of this name.
 		if err := at.Store.Put(ctx, objstore.Key(prefix+s.Name), object); err != nil && !errors.Is(err, block.Exists) {
 			return err
 		}
@@ -290,9 +291,9 @@ func PutKeys(ctx context.Context, at view.Volume, k *metadata.Keys) error {
 }
 
 const (
-	// legacyRepublishInterval is how often Legacy stores everything again, in case the store has lost some of it.
+	// legacyRepublishInterval is how often all access lists and keys are rewritten, in case of loss.
 	legacyRepublishInterval = 24 * time.Hour
-	// legacyBudget is how long one call of Legacy.Publish starts new work.
+	// legacyBudget is the time after which a call of Legacy.Publish starts on no further volume.
 	legacyBudget = 10 * time.Second
 )
 

@@ -21,8 +21,8 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Summary has the fields that both the catalog and a volume's record hold. If they differ, the one
-// with the higher revision wins.
+// Summary has the fields of a volume that are stored twice: in the cluster's catalog and in the
+// volume's own record. If the two differ, the one with the higher revision wins.
 type Summary struct {
 	ID       ID              `json:"id"`
 	Revision record.Revision `json:"revision"`
@@ -30,13 +30,13 @@ type Summary struct {
 	Deleted  bool            `json:"deleted,omitempty"`
 	// Excluded is set for a volume with --backup off.
 	Excluded bool `json:"excluded,omitempty"`
-	// Empty is set if the volume has no groups and reads nothing from a restore point, so that it
-	// needs no packs.
+	// Empty is set if the volume has no allocated storage and is not reading from a restore point, so
+	// that its backup needs no packs.
 	Empty bool `json:"empty,omitempty"`
 }
 
-// Record describes one volume. Its access list, keys, snapshots and source have their own objects,
-// which earlier releases read.
+// Record describes one volume in the backup store. The volume's access list, keys, snapshots and
+// source are in separate objects, because earlier releases read them there.
 type Record struct {
 	Summary
 	Created   time.Time  `json:"created,omitzero"`
@@ -45,7 +45,7 @@ type Record struct {
 	// Erased is set when the deletion of the volume's backup has begun (K37).
 	Erased bool `json:"erased,omitempty"`
 
-	// The settings are zero for a volume that was deleted before its cluster published records.
+	// These settings are zero if the volume was deleted before its cluster began to store them.
 	Size        block.ByteCount `json:"size"`
 	GroupSize   block.ByteCount `json:"group_size"`
 	MaxSize     block.ByteCount `json:"max_size,omitempty"`
@@ -62,7 +62,7 @@ type Record struct {
 	Access metadata.AccessNumber `json:"access,omitempty"`
 	Keys   metadata.KeysRevision `json:"keys,omitempty"`
 
-	// Fallback is set by Describe if a newer record is unreadable.
+	// Fallback says why the newest record was unreadable, if Describe had to return an older one.
 	Fallback error `json:"-"`
 }
 
@@ -90,14 +90,14 @@ type Catalog struct {
 	Settings map[string]string `json:"settings,omitempty"` // those that were changed, as 'cluster set' takes them
 	Volumes  []Entry           `json:"volumes"`
 
-	// Fallback is set by Read if a newer catalog is unreadable.
+	// Fallback says why the newest catalog was unreadable, if Read had to return an older one.
 	Fallback error `json:"-"`
 }
 
 // Entry is a volume in the catalog.
 type Entry struct {
 	Summary
-	// Head is the newest complete restore point that the cluster knew to be stored (K31).
+	// Head is the volume's newest complete restore point that was known to be uploaded (K31).
 	Head Point `json:"head,omitzero"`
 }
 

@@ -24,7 +24,7 @@ const (
 	// published. The older ones are fallbacks.
 	keptRecords  = 3
 	keptCatalogs = 8
-	// listTries is how often a reader lists again because a publisher has pruned what it listed.
+	// listTries bounds a reader's attempts when an object that it listed is pruned before the read.
 	listTries = 3
 )
 
@@ -170,11 +170,11 @@ func Describe(ctx context.Context, v view.Volume) (*Record, error) {
 	return r, nil
 }
 
-// revisionMargin covers records that were published after the newest catalog.
+// revisionMargin is added to the newest catalog's revision, since volume records may be newer.
 const revisionMargin = 1 << 32
 
-// Highest returns a revision that no record or catalog of a cluster exceeds. A cluster that claims the
-// store must continue above it (K30).
+// Highest returns an upper bound on the revisions of a cluster's stored catalogs and volume
+// records. A cluster that takes over the store must number its revisions above it (K30).
 func Highest(ctx context.Context, s objstore.Store, cluster block.ClusterID) (record.Revision, error) {
 	all, err := catalogs(s, cluster).list(ctx)
 	if len(all) == 0 {

@@ -13,17 +13,17 @@ type Volume struct {
 	ID     block.VolumeID
 	Entry  *Entry  // nil if the catalog does not list it
 	Record *Record // nil if it has no readable record
-	// PackName is the name in its newest pack. First and Last are the times of its oldest and newest
-	// restore points. All are zero without packs.
+	// PackName is the volume's name as recorded in its newest pack. First and Last are the times of
+	// its oldest and newest restore points. All are zero if the volume has no packs.
 	PackName    string
 	First, Last time.Time
 
-	// AssignNames sets the rest.
+	// Name and the fields below it are set by AssignNames.
 
 	Name string
-	// Deleted: it had been deleted at the time asked for. NotYetCreated: it had not been created.
+	// Deleted and NotYetCreated give the volume's state at the time passed to AssignNames.
 	Deleted, NotYetCreated bool
-	// Displaced: another volume has a better claim to the name.
+	// Displaced is set if another volume has had the same name, and takes precedence.
 	Displaced bool
 
 	rank  rank
@@ -41,8 +41,8 @@ func (v *Volume) Summary() Summary {
 	return Summary{}
 }
 
-// Outdated reports whether the cluster published a newer record than the one that was read (K40).
-// An excluded volume may have no record.
+// Outdated reports whether the volume's newest metadata record is missing or unreadable in the
+// store (K40). A volume with backup turned off need not have a record.
 func (v *Volume) Outdated() bool {
 	s := v.Summary()
 	if v.Record == nil {
@@ -51,7 +51,7 @@ func (v *Volume) Outdated() bool {
 	return v.Record.Fallback != nil || v.Record.Revision < s.Revision
 }
 
-// rank orders claims to a name; the lowest wins.
+// rank decides which of several volumes with the same name gets that name; the lowest wins.
 type rank int
 
 const (
@@ -94,7 +94,7 @@ func (v *Volume) assign(c *Catalog, at time.Time) {
 	case s.Deleted && v.Record != nil && !v.Record.DeletedAt.IsZero():
 		v.rank, v.Deleted = rankLive, !past || !at.Before(v.Record.DeletedAt)
 	case s.Deleted, c != nil && v.Entry == nil && s.Revision <= c.Revision:
-		// It was deleted at an unknown time after its last write.
+		// The volume was deleted, at an unknown time after its last restore point.
 		v.rank, v.Deleted = rankUnknown, !past || at.After(v.Last)
 	default:
 		v.rank = rankLive

@@ -96,8 +96,8 @@ func (c *Client) Poll(ctx context.Context, p record.Poll) (record.PollReply, err
 	return record.PollReplyFromPB(reply), err
 }
 
-// The records have their own types for packs and points, so that the metadata service does not
-// depend on the pack format. These functions translate.
+// Package record has its own types for packs and restore points, so that the metadata service does
+// not depend on the pack format. The functions below convert between the two.
 
 // PackOf translates a pack's name for a record.
 func PackOf(n pack.Name) record.Pack {
@@ -114,7 +114,7 @@ func PointOf(m pack.Moment) record.Point {
 	return record.Point{Number: m.Number, Time: m.Time.Round(0).UTC(), LSN: m.LSN}
 }
 
-// Pins returns the restore points that a record's snapshots and clones name, as package view takes them.
+// Pins returns the restore points that a volume's snapshots and clones keep from expiring.
 func Pins(r *record.Record) (all []pack.Moment) {
 	add := func(p record.Point) { all = append(all, pack.Moment{Number: p.Number, Time: p.Time, LSN: p.LSN}) }
 	for _, s := range r.Snapshots {

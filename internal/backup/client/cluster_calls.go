@@ -10,7 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// foundPerCall bounds the ids in one Raft command.
+// foundPerCall bounds the volume ids that Found sends in one Raft command.
 const foundPerCall = 4096
 
 func (c *Client) changeCluster(ctx context.Context, g record.Generation, op *pb.Op) (*pb.ChangeReply, record.Cluster, error) {
@@ -18,33 +18,34 @@ func (c *Client) changeCluster(ctx context.Context, g record.Generation, op *pb.
 	return reply, record.ClusterFromPB(reply.GetCluster()), err
 }
 
-// DrawToken has the cluster check the newest ownership tokens in the store for a conflict, and
-// returns the token to write (K30). Any gateway or command may do this when Cluster.Fresh is false.
-// The token is zero if nothing must be written; the cluster's Ownership then says why. During a
-// conflict, a cluster that has confirmed a token since it started still gets tokens, so that the
-// other cluster notices the conflict too.
+// DrawToken returns the next ownership token to write to the backup store (K30). seen lists the
+// store's newest tokens; an unknown one reveals that another cluster uses the store. Any gateway or
+// command may call it when Cluster.Fresh is false. If no token is to be written, the result is zero
+// and Cluster.Ownership says why. In a conflict, a cluster that has confirmed a token since it
+// started still gets tokens, so that the other cluster notices the conflict too.
 func (c *Client) DrawToken(ctx context.Context, g record.Generation, seen []record.Token) (record.Token, record.Cluster, error) {
 	reply, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Draw{Draw: &pb.Draw{Seen: sliceutil.Map(seen, record.Token.PB)}}})
 	return record.TokenFromPB(reply.GetToken()), cluster, err
 }
 
-// ConfirmToken reports the listing made after t was written. If the store is full, pass the zero
-// token with a new listing. Error kinds: Stale; Behind: seen lacks t.
+// ConfirmToken reports seen, the ownership tokens listed in the store after t was written. If the
+// store is too full for t, pass a zero t and a new listing. Error kinds: Stale, Behind (t not
+// seen).
 func (c *Client) ConfirmToken(ctx context.Context, g record.Generation, t record.Token, seen []record.Token) (record.Cluster, error) {
 	_, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Confirm{Confirm: &pb.Confirm{Token: t.PB(), Seen: sliceutil.Map(seen, record.Token.PB)}}})
 	return cluster, err
 }
 
-// LostStore reports that the last confirmed token, Cluster.Confirmed, is gone from the store. It
-// begins a new generation.
+// LostStore reports that the backup store has lost the last confirmed ownership token. The cluster
+// then starts a new generation, in which every backup is checked again.
 func (c *Client) LostStore(ctx context.Context, g record.Generation) (record.Cluster, error) {
 	_, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_LostStore{LostStore: &pb.LostStore{}}})
 	return cluster, err
 }
 
-// Claim makes this cluster the owner of the store, and begins a new generation. Write a token next.
-// A gateway may claim only while the Ownership in seen is Claiming. If the reply is lost, the
-// repeated call fails with Stale.
+// Claim makes this cluster the owner of the backup store, and begins a new generation. The caller
+// must write an ownership token next. A gateway may call it only while seen.Ownership is Claiming.
+// If the reply is lost, the repeated call fails with Stale.
 func (c *Client) Claim(ctx context.Context, seen record.Cluster, claim record.Claim) (record.Cluster, error) {
 	method := pb.Backups_Administer_FullMethodName
 	if seen.Ownership == record.Claiming {
@@ -56,8 +57,8 @@ func (c *Client) Claim(ctx context.Context, seen record.Cluster, claim record.Cl
 	return record.ClusterFromPB(reply.GetCluster()), err
 }
 
-// Found reports all of this cluster's volumes that have objects in the store. Each unknown one gets
-// a record, in state Purged and due for a check.
+// Found reports which of this cluster's volumes have objects in the backup store. The cluster
+// records each unknown one as a permanently deleted volume whose backup is due for a check.
 func (c *Client) Found(ctx context.Context, g record.Generation, volumes []block.VolumeID) error {
 	for more := true; more; {
 		n := min(len(volumes), foundPerCall)
@@ -96,8 +97,8 @@ func (c *Client) Publication(ctx context.Context) (record.Publication, error) {
 	return p, nil
 }
 
-// Published reports which records are in the store now. catalog is the Cluster.Revision of the
-// catalog that was written, or 0 if none was.
+// Published reports which revisions of volume metadata have been written to the backup store.
+// catalog is the Cluster.Revision of the catalog that was written, or 0 if none was.
 func (c *Client) Published(ctx context.Context, g record.Generation, volumes []record.VolumeRevision, catalog record.Revision) error {
 	_, _, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Published{Published: &pb.Published{
 		Catalog: uint64(catalog), Volumes: sliceutil.Map(volumes, func(v record.VolumeRevision) *pb.VolumeRevision {

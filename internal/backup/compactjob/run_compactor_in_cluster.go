@@ -33,25 +33,25 @@ type Records interface {
 // Authority implements expiry.Authority with a backup record. It is not safe for concurrent use.
 type Authority struct {
 	Records Records
-	// Gate and SpareKeep are Env.Confirm and Env.SpareKeep.
+	// Gate confirms that the cluster owns the store (K30). For SpareKeep, see Env.SpareKeep.
 	Gate      func(context.Context, objstore.Store) (record.Cluster, error)
 	SpareKeep func() retention.Policy
 	// Report records damage, as historycheck.Report does. It may be nil.
 	Report func(context.Context, objstore.Store, []view.Fault) error
 	Store  objstore.Store
 
-	// Generation and Epoch come from Begin or Acquire.
+	// Generation and Epoch are the compactor's fencing tokens, from Client.Begin or Client.Acquire.
 	Generation record.Generation
 	Volume     block.VolumeID
 	Epoch      block.VolumeEpoch
 
-	// seen and cluster are from the last call of Terms.
+	// seen and cluster are the volume's and the cluster's backup state as Terms last read them.
 	seen    record.Record
 	cluster record.Cluster
 }
 
-// Terms implements expiry.Authority. It does not write an ownership token, so that examining a
-// backup writes nothing.
+// Terms implements expiry.Authority. Unlike Confirm it writes no ownership token to the store, so
+// that scanning a backup for expired data writes nothing.
 func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 	r, c, err := a.Records.Record(ctx, a.Volume)
 	if err != nil {
@@ -124,10 +124,10 @@ type Env struct {
 	Confirm func(context.Context, objstore.Store) (record.Cluster, error)
 	Store   objstore.Store
 	Bulk    *packread.Reader // may be nil
-	// Waits bounds the data in log packs, for small stores. The default is 1 GiB.
+	// Waits bounds the data that may await compaction, for small stores. The default is 1 GiB.
 	Waits block.ByteCount
-	// SpareKeep returns the retention of a ?spare store, which shrinks as the store fills. If it is
-	// nil, the cluster's retention applies.
+	// SpareKeep returns the retention for a store that may use only spare disk space. That retention
+	// shrinks as the store fills. If SpareKeep is nil, the cluster's retention applies.
 	SpareKeep func() retention.Policy
 	Logger    *slog.Logger
 }

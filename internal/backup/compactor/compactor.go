@@ -22,32 +22,32 @@ import (
 type Config struct {
 	Volume view.Volume
 	Epoch  block.VolumeEpoch
-	// Writer must differ from that of every other Compactor of the epoch.
+	// Writer goes into object names, so it must be unique among Compactors with the same epoch.
 	Writer pack.Writer
 	// Next chooses what to compact, based on the sizes of the runs and log packs.
 	Next func(runs []pack.Merged, log []block.ByteCount) retention.Plan
-	// Every is the longest time between two examinations for expired data.
+	// Every is the longest interval between two scans of the backup for expired data.
 	Every time.Duration
 	// Bulk is the gateway's budget for bulk reads. If it is nil, the Compactor has its own.
 	Bulk *packread.Reader
 	// Damaged, if set, is called for each damaged object that a compaction meets.
 	Damaged func(view.Fault)
 
-	// Authority is the volume's backup record. If it is nil, the fields below take its place.
+	// Authority supplies the retention, pins and fencing. If it is nil, the fields below do.
 	Authority expiry.Authority
 
 	Policy func() retention.Policy
 	Clock  clock.Clock
-	// Stays is how long a replaced object stays, so that restores which read it can finish (K12).
+	// Stays is how long a replaced object is kept, so that restores reading it can finish (K12).
 	Stays time.Duration
-	// Named returns the restore points that snapshots or clones pin, and prevents new pins on
-	// points before a time (K10).
+	// Named returns the restore points that snapshots or clones need. It also forbids new snapshots
+	// and clones of points older than before (K10).
 	Named func(ctx context.Context, before time.Time) ([]pack.MomentNumber, error)
 	// Looked is called after all runs were examined for expired data. oldest has the number, time
 	// and epoch of the oldest restore point. whole is set if the backup is self-contained: no point
 	// still depends on the restore point that the volume was cloned or restored from.
 	Looked func(ctx context.Context, oldest pack.Moment, whole bool) error
-	// Confirm asks the metadata service whether the epoch is still the volume's.
+	// Confirm fails if the metadata service says that this compactor's epoch has been fenced.
 	Confirm func() error
 }
 
@@ -63,8 +63,8 @@ type Compactor struct {
 	packs, manifests pack.Number
 	examined         time.Time // the date of the last complete examination
 	result           expiry.Result
-	// cutOff holds the objects of pinned points that were cut off from the history (K32). Only another
-	// writer cuts points off, so they are looked for once per examination. It is nil until then.
+	// cutOff holds the objects that snapshots or clones need but that are no longer in the history
+	// (K32). Only another writer can cause that, so it is filled once per expiry scan, and nil before.
 	cutOff map[objstore.Key]bool
 }
 
@@ -83,20 +83,20 @@ func (c *Compactor) Result() expiry.Result { return c.result }
 // Examine makes the next steps look for expired data, however recently that was done.
 func (c *Compactor) Examine() { c.examined = time.Time{} }
 
-// step is the state of one Step.
 type step struct {
 	*Compactor
 	terms expiry.Terms
 	state view.State
-	// log is the part of state.Log that is certain to stay in the history if another gateway takes
-	// over. Its last pack is never compacted, because the next session continues from it.
+	// log is the uncompacted packs that are certain to stay in the backup if another gateway takes
+	// over. The last one is never compacted, because the next upload continues from it.
 	log []view.Listed
-	// m becomes the next manifest if changed is set.
+	// m is the manifest being edited. It is written to the store if changed is set.
 	m       *pack.Manifest
 	changed bool
 	// expiring is set during a rewrite whose only purpose is to drop restore points.
 	expiring bool
-	// pins and stored are nil until they are needed. stored are the snapshots in the store.
+	// pins are the restore points that snapshots or clones need, and stored are those of the snapshots
+	// in the store. Both are loaded on demand.
 	pins   map[pack.MomentNumber]bool
 	stored []pack.MomentNumber
 }
@@ -171,7 +171,7 @@ func (s *step) findHead() bool {
 	if head == (pack.Name{}) {
 		return len(s.m.Runs) == 0
 	}
-	// An older gateway may have compacted the head.
+	// The head may also be in the compacted data, if a gateway of an older release compacted it.
 	return i >= 0 || head.Epoch < base.Epoch || head.Epoch == base.Epoch && head.Writer == base.Writer && head.Number <= base.Number
 }
 
@@ -198,7 +198,6 @@ func (s *step) compact(ctx context.Context) (compacted bool, err error) {
 	return s.examine(ctx)
 }
 
-// finish completes the result of a step that found nothing more to do.
 func (s *step) finish(ctx context.Context) error {
 	r := &s.result
 	if !r.Examined {

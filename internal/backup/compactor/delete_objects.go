@@ -21,7 +21,7 @@ import (
 // epoch.
 const deleteBatch = 1000
 
-// findCutOff sets s.cutOff.
+// findCutOff sets s.cutOff to the objects outside the history that snapshots or clones still need.
 func (s *step) findCutOff(ctx context.Context) error {
 	if s.cutOff != nil || len(s.terms.Pins) == 0 {
 		return nil
@@ -53,16 +53,17 @@ func (s *step) needed() map[objstore.Key]bool {
 	return keys
 }
 
-// onlyFallback reports whether the objects are a single old manifest. That one is kept: readers fall
-// back on it (K40), and recording its deletion would take a new manifest, which leaves another old one.
+// onlyFallback reports whether all holds just one object, an old manifest. That is not deleted:
+// readers fall back on it (K40), and recording its deletion would make another manifest old.
 func onlyFallback(all []pack.Condemned) bool {
 	return len(all) == 1 && path.Base(path.Dir(string(all[0].Key))) == string(pack.Manifests)
 }
 
 // delete removes the objects that have been pending deletion for a day (K12).
 func (s *step) delete(ctx context.Context) error {
-	// A reset schedules deletions without regard to pins. An older gateway may have scheduled the
-	// deletion of a late pack that then became part of the history.
+	// Cancel the deletion of objects that are still needed. A full re-upload schedules deletions even
+	// if snapshots need the objects, and an older gateway may have scheduled that of a late pack that
+	// then became part of the history.
 	needed := s.needed()
 	s.m.Condemned = slices.DeleteFunc(s.m.Condemned, func(x pack.Condemned) bool { return needed[x.Key] })
 	due := sliceutil.Filter(s.m.Condemned, func(x pack.Condemned) bool {
@@ -109,7 +110,7 @@ func (s *step) nextDeletion() time.Time {
 	if len(all) == 0 {
 		return time.Time{}
 	}
-	// Objects that are due within one interval of each other are deleted together.
+	// Batch the deletions: wait for all objects that fall due within one interval of the first.
 	due := all[0].Since
 	for _, x := range all {
 		if x.Since.Sub(all[0].Since) <= s.terms.Interval() {
@@ -149,16 +150,16 @@ func (s *step) scheduleOrphanDeletion(ctx context.Context) error {
 // orphan reports whether an object that is not part of the history never will be.
 func (s *step) orphan(folder pack.Folder, n pack.Name) bool {
 	if folder != pack.Log {
-		// These writers may still store a late manifest, but the one that schedules the deletion
-		// supersedes it.
+		// This is a run's pack or a manifest. Its writer may still store a late manifest, but if that is
+		// an earlier epoch's or our own, the manifest that schedules this deletion supersedes it.
 		return n.Epoch < s.cfg.Epoch || n.Epoch == s.cfg.Epoch && n.Writer == s.cfg.Writer
 	}
 	base := s.m.Log
 	if n.Epoch < base.Epoch || n.Epoch == base.Epoch && n.Writer == base.Writer && n.Number <= base.Number {
 		return true
 	}
-	// A later pack may have arrived since the history was read, or follow one that is still to
-	// arrive. It is an orphan only once a pack of a higher epoch is certain to stay in the history.
+	// A log pack newer than the compacted data may have just been uploaded, or its predecessor may
+	// still arrive. It is an orphan only once a pack of a higher epoch is committed.
 	if len(s.log) == 0 || s.state.Lost != (pack.Name{}) {
 		return false
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// examine looks for work that is due because of its age (K36), and does one compaction if it finds
-// any. Otherwise it sets s.result.
+// examine looks for log packs that are old enough to compact, and for expired data (K36). It does
+// one compaction if it finds any, and otherwise sets s.result.
 func (s *step) examine(ctx context.Context) (compacted bool, err error) {
 	logDue, err := s.logDue(ctx)
 	if err != nil {
@@ -73,8 +73,8 @@ func (s *step) logDue(ctx context.Context) (time.Time, error) {
 	return oldest.firstTaken.Add(s.terms.Interval()), nil
 }
 
-// firstInLog returns the first complete restore point in the log packs that is not in one of the
-// manifest's Gaps, or zero.
+// firstInLog returns the first complete restore point in the log packs, or zero. It skips points
+// that another cluster wrote, which the manifest lists in Gaps.
 func (s *step) firstInLog(ctx context.Context, log []view.Listed) (pack.Moment, error) {
 	for _, l := range log {
 		in := s.logInput(l)
@@ -119,15 +119,15 @@ func (s *step) examineRuns(ctx context.Context) ([]expiry.Run, error) {
 			next = p.LastTime // later than the end of the gap, so nothing expires early
 		}
 	}
-	// Once a complete point of this cluster needs no data from the volume's origin, no later one
-	// does.
+	// The backup no longer depends on the restore point that the volume was cloned from once one of
+	// its own complete points does not, because then no later point does either.
 	own := first.Number != 0 || s.result.Oldest.Number != 0 && len(s.m.Gaps) == 0
 	s.result.OriginFree = originFree && own && first.Origin == nil
 	return runs, nil
 }
 
-// pointsToAge returns a run's restore points, or nil if none has expired. It adds the run's summary if
-// an older program has left that out.
+// pointsToAge returns the restore points of a compacted run, or nil if none can have expired. It
+// fills in r.Points, the run's summary, if an older release has left that out.
 func (s *step) pointsToAge(ctx context.Context, r *pack.Merged) ([]pack.Moment, error) {
 	if r.Points != nil && s.ager().Young(r) {
 		return nil, nil
@@ -153,7 +153,7 @@ func summarize(points []pack.Moment) *pack.Points {
 	return summary
 }
 
-// choose returns the rewrite that a decision leads to. Its Runs is 0 if there is none.
+// choose returns the rewrite in d that is overdue or frees enough space. Its Runs is 0 if none is.
 func (s *step) choose(ctx context.Context, r *expiry.Run, d expiry.Decision) (expiry.Rewrite, error) {
 	if len(d.Measure) == 0 {
 		return d.Overdue, nil
@@ -188,8 +188,8 @@ func (s *step) raiseFloor(ctx context.Context, upTo pack.Moment) error {
 		if err != nil && (!errors.Is(err, block.Corrupt) || errors.Is(err, block.Unavailable) || errors.Is(err, block.Invalid)) {
 			return err
 		}
-		// A backup record has imported the store's snapshots. Without one, a damaged snapshot could
-		// name any point.
+		// A damaged snapshot object could name any restore point, so drop none, unless the metadata
+		// service has its own list of the snapshots.
 		s.terms.Hold = s.terms.Hold || err != nil && !s.terms.Recorded
 		for _, n := range named {
 			s.stored = append(s.stored, n.Moment)

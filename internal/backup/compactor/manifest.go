@@ -12,8 +12,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// scheduleDeletion schedules an object for deletion, a day plus delay after m is published (K12).
-// Until publish knows the date, Since holds the delay as an offset from the zero time.
+// scheduleDeletion schedules an object for deletion, a day plus delay after manifest m is stored
+// (K12). Since holds only the delay, as an offset from the zero time, until publish adds the date.
 func scheduleDeletion(m *pack.Manifest, k objstore.Key, size block.ByteCount, delay time.Duration) {
 	m.Condemned = append(m.Condemned, pack.Condemned{Key: k, Since: time.Time{}.Add(delay), Size: size})
 }
@@ -52,8 +52,8 @@ func (c *Compactor) publish(ctx context.Context, m *pack.Manifest) error {
 	return objstore.Ensure(ctx, c.cfg.Volume.Store, m.Name.Key(m.Cluster, m.Volume, pack.Manifests), b)
 }
 
-// newestManifest returns the name that the next manifest must exceed. That is read, the manifest
-// that the compaction started from, or else a newer one that is unreadable.
+// newestManifest returns the name that the next manifest must supersede: the manifest that the
+// compaction started from (the parameter read), or else a newer one that is unreadable.
 func (c *Compactor) newestManifest(ctx context.Context, read pack.Name) (pack.Name, error) {
 	v := c.cfg.Volume
 	all, err := v.List(ctx, pack.Manifests)

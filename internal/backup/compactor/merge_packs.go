@@ -50,7 +50,7 @@ func (c *Compactor) runInput(f pack.File) *input {
 	return c.input(pack.Runs, view.Listed{Name: f.Name, Size: f.Size})
 }
 
-// open reads a pack's info. It tries twice before it treats the object as missing or damaged.
+// open reads a pack's metadata. It tries twice before it treats the pack as missing or damaged.
 func (c *Compactor) open(ctx context.Context, in *input) (err error) {
 	for range 2 {
 		in.points, in.last, in.firstTaken, in.origin = nil, 0, time.Time{}, false
@@ -77,8 +77,8 @@ type merge struct {
 	newest      *pack.Pack
 	first, last pack.MomentNumber
 	points      []pack.Moment // the complete restore points, except those of a shadow input
-	// bottom is set if no older data lies beneath the inputs, so that zeroes which hide no data can
-	// be dropped.
+	// bottom is set if the inputs hold the volume's oldest data. Zeroed blocks then need no entry
+	// unless they overwrite data, as with tombstones in an LSM tree's bottom level.
 	bottom bool
 	// shadowed is set if the last input is only read, not compacted (see input.shadow). next is
 	// then the time of that input's first complete restore point.
@@ -101,9 +101,8 @@ func (c *Compactor) openMerge(ctx context.Context, inputs []*input, oldest bool)
 	for _, in := range inputs {
 		complete, origin = complete+len(in.points), origin || in.origin
 	}
-	// A restore point with an origin has another volume's data beneath it. An incomplete point may
-	// have an origin that it does not name, so only a complete point can prove that there is none
-	// (K36).
+	// A clone's restore points are layered over its source's data, so they are not the bottom. An
+	// incomplete point may not name its source, so only a complete one can prove there is none (K36).
 	m.bottom = oldest && complete > 0 && !origin
 	m.points = make([]pack.Moment, 0, complete)
 	for _, in := range inputs {
@@ -115,7 +114,6 @@ func (c *Compactor) openMerge(ctx context.Context, inputs []*input, oldest bool)
 	return m, nil
 }
 
-// openRuns opens the inputs of a rewrite.
 func (s *step) openRuns(ctx context.Context, r expiry.Rewrite) (*merge, error) {
 	var inputs []*input
 	runs := s.m.Runs[r.First : r.First+r.Runs]
@@ -213,7 +211,7 @@ func (s *step) checkLinks(log []*input) error {
 	return nil
 }
 
-// mergeLog compacts log packs into m, and drops no restore point.
+// mergeLog compacts log packs into runs of manifest m, and drops no restore point.
 func (c *Compactor) mergeLog(ctx context.Context, m *pack.Manifest, log []view.Listed) error {
 	defer c.scope.Release()
 	for packs := range slices.Chunk(log, logPacks) {
@@ -232,7 +230,7 @@ type tables struct {
 	all   []*pack.Table // nil where a part has no table
 }
 
-// filter returns the filter that keeps what the remaining points need.
+// filter returns a filter that keeps the block versions that unexpired restore points need.
 func (m *merge) filter(expired []bool) *retention.Filter {
 	filter := &retention.Filter{Bottom: m.bottom}
 	for i, p := range m.points {
@@ -280,7 +278,8 @@ func (m *merge) eachGroup(ctx context.Context, visit func(*tables) error) error 
 	return nil
 }
 
-// apply is Filter.Sift, but omits the pieces of an input that is only read, not compacted.
+// apply passes the block versions that filter keeps to visit. It omits those of an input that is
+// only read, not compacted (see input.shadow).
 func (t *tables) apply(filter *retention.Filter, visit func([]retention.Piece) error) error {
 	return filter.Sift(t.all, func(pieces []retention.Piece) error {
 		return visit(slices.DeleteFunc(pieces, func(p retention.Piece) bool { return t.from[p.Source].shadow }))

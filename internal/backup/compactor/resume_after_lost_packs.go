@@ -15,9 +15,9 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// Bridge continues the history after the pack to, although packs up to that one may be lost. It
-// compacts what is readable before them, and records the gap. The next pack must already be stored,
-// and the whole volume must be uploaded from there on. Error kinds are those of Step.
+// Bridge lets a backup continue after the pack named to, although packs up to that one may be lost.
+// It compacts the readable packs before the loss, and records the gap. The pack after to must
+// already be stored, and must begin a full upload of the volume. Error kinds are those of Step.
 func (c *Compactor) Bridge(ctx context.Context, to pack.Name) error {
 	before := func(n pack.Name) packchain.Verdict {
 		if n.Epoch > to.Epoch || n.Epoch == to.Epoch && n.Number > to.Number {
@@ -32,10 +32,10 @@ func (c *Compactor) Bridge(ctx context.Context, to pack.Name) error {
 	return err
 }
 
-// Resume writes a manifest that lets the history in s continue after lost or unusable packs (K39).
-// It returns each group's position (LSN), from which the next pack continues. A reset takes effect
-// with this one manifest, so any later session can finish the full upload. Resume is for use within
-// this module. Error kinds are those of Step.
+// Resume writes a manifest that lets the backup in s continue after lost or unusable packs (K39).
+// It returns the LSN from which each group's upload continues. If a full upload is needed, this one
+// manifest records that, so any later upload session can finish it. Resume is for use within this
+// module. Error kinds are those of Step.
 func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packchain.Gap) ([]pack.Position, error) {
 	m := c.clone(s.Manifest)
 	if m.Name.Epoch > c.cfg.Epoch {
@@ -65,8 +65,8 @@ func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packcha
 	if err != nil {
 		return nil, err
 	}
-	// m.Lost marks a loss by the time of the last restore point before it. If there is no such
-	// point, a gap is recorded instead, so that Step still knows that objects were dropped.
+	// m.Lost identifies a loss of packs by the time of the last restore point before it. If no such
+	// point is left, record a gap instead, so that Step still knows that objects were dropped.
 	if s.ForeignBase || last.Number == 0 && s.Lost != "" && gap.Next != 0 {
 		m.Gaps, changed = append(m.Gaps, pack.Gap{After: last.Number, Before: gap.Next}), true
 	}
@@ -120,7 +120,8 @@ func (c *Compactor) readable(ctx context.Context, log []view.Listed) (int, error
 	return len(log), nil
 }
 
-// invalidate marks every group that has data in the manifest's runs, so that it is uploaded again.
+// invalidate marks every protection group that has data in manifest m for a full upload, by setting
+// its LSN in m.Positions to packchain.Reset.
 func (c *Compactor) invalidate(ctx context.Context, m *pack.Manifest) error {
 	var files []pack.File
 	for _, r := range m.Runs {
@@ -164,8 +165,8 @@ func (c *Compactor) groupsOf(ctx context.Context, f pack.File) (groups []block.P
 	return groups, nil
 }
 
-// lastPoint returns the last complete restore point that own accepts, in the manifest's runs and
-// the log packs after them. Its number is 0 if there is none.
+// lastPoint returns the newest complete restore point for which own returns true, from the
+// manifest's runs and the log packs after them. Its number is 0 if there is none.
 func (c *Compactor) lastPoint(ctx context.Context, m *pack.Manifest, log []view.Listed, own func(*pack.Moment) bool) (last pack.Moment, err error) {
 	visit := func(p pack.Moment) {
 		if p.Lacks == "" && own(&p) {

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// runPackBytes is how much data fills a pack of a run.
+	// runPackBytes is the target size of the packs that a compaction writes.
 	runPackBytes = 64 * block.MiB
-	// sharedPoints is the most restore points that share a pack with data. More get a pack of their
-	// own, so that reading data never fetches them (K40).
+	// sharedPoints is the most restore points that are listed in a pack that also has block data. A
+	// longer list gets a pack of its own, so that reading data never fetches it (K40).
 	sharedPoints = 4096
 )
 
@@ -102,9 +102,9 @@ func (w *runWriter) finishPack(ctx context.Context) error {
 	return objstore.Ensure(ctx, w.c.cfg.Volume.Store, i.Name.Key(i.Cluster, i.Volume, pack.Runs), object)
 }
 
-// group writes the retained block versions of a group. It starts a new pack only between the
-// filter's windows (ranges of blocks), because a reader takes the first version of a block that it
-// finds.
+// group writes the retained block versions of a protection group. It starts a new pack only between
+// the block ranges that the filter yields, never within one, because a reader takes the first
+// version of a block that it finds.
 func (w *runWriter) group(ctx context.Context, t *tables, filter *retention.Filter) error {
 	var waiting []retention.Piece
 	bytes := block.ByteCount(0)
@@ -134,7 +134,7 @@ func (w *runWriter) group(ctx context.Context, t *tables, filter *retention.Filt
 	return nil
 }
 
-// flush writes pieces and ends their pack. The next pack may have more of the group.
+// flush adds pieces to the current pack and stores it. Their group may continue in the next pack.
 func (w *runWriter) flush(ctx context.Context, t *tables, pieces []retention.Piece) error {
 	if err := w.add(ctx, t, pieces); err != nil {
 		return err
@@ -184,7 +184,7 @@ func (w *runWriter) add(ctx context.Context, t *tables, pieces []retention.Piece
 		if len(wants[source]) == 0 {
 			continue
 		}
-		// target returns the part of a version that x names.
+		// target returns the output blocks that the read x fills, a slice of one of versions.
 		target := func(x pack.Want) pack.Version {
 			of := ofRun[sourceRun{source, x.Run}]
 			i := of[slices.IndexFunc(of, func(i int) bool { return pieces[i].Skip <= x.Skip && x.Skip < pieces[i].Skip+pieces[i].Count })]

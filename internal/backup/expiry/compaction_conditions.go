@@ -14,12 +14,12 @@ import (
 // compactor must stop: because another has taken over, or because the cluster may not own the
 // store.
 type Authority interface {
-	// Terms returns the conditions for one step.
+	// Terms returns the current date, retention policy and pinned restore points.
 	Terms(ctx context.Context) (Terms, error)
 	// Floor commits that unpinned restore points up to upTo may be dropped, and returns the pinned
 	// ones. For a zero upTo it commits nothing. Error kind Behind means that no point may be dropped yet.
 	Floor(ctx context.Context, upTo pack.Moment) (pins []pack.MomentNumber, err error)
-	// Confirm returns the date if the compactor may write a manifest or delete objects now.
+	// Confirm fails unless the compactor may write a manifest or delete now. It returns Terms.Date.
 	Confirm(ctx context.Context) (date time.Time, err error)
 	// Damaged records faults, so that the backup is repaired from the volume (K39).
 	Damaged(ctx context.Context, faults []view.Fault) error
@@ -27,10 +27,10 @@ type Authority interface {
 
 // Terms are the conditions under which a compactor works.
 type Terms struct {
-	// Date is what ages are measured against.
+	// Date is the cluster's current time, against which the age of restore points is measured.
 	Date   time.Time
 	Policy retention.Policy
-	// Day is how long an object stays after it is replaced (K12).
+	// Day is how long an object is kept after a compaction has replaced it (K12).
 	Day time.Duration
 	// Recorded is set if the cluster keeps a record of the backup. Head is then the last pack that
 	// is certain to stay in the history if another gateway takes over.
@@ -49,7 +49,7 @@ func (t *Terms) Interval() time.Duration {
 	return min(t.Day/2, max(t.Policy.Longest()/2, time.Minute))
 }
 
-// Grace returns how long expired data may stay in a run that is not worth rewriting.
+// Grace returns how long expired data may be kept because a rewrite would free too little.
 func (t *Terms) Grace() time.Duration { return max(t.Policy.Longest(), t.Day) }
 
 // Result is what a compactor knows after a step.
@@ -60,7 +60,7 @@ type Result struct {
 	// Examined is set if the step examined all runs and had nothing more to do. Only then are the
 	// other fields set.
 	Examined bool
-	// Next is the date at which there is more to do if nothing changes, or zero.
+	// Next is when compaction is due again if the backup does not change, or zero for never.
 	Next time.Time
 	// Oldest is the oldest restore point, or zero. Only its number, time and epoch are set.
 	Oldest pack.Moment

@@ -27,12 +27,12 @@ func (a *Ager) Passed(expires time.Time) bool {
 	return !expires.IsZero() && !a.Terms.Hold && a.Terms.Date.After(expires)
 }
 
-// Each passes the index and expiry date of each point to visit, newest first. The points are
-// complete and in order. next is the time of the first complete point after them outside a gap, or
-// zero if none is committed. The date is zero for a point that is pinned or still current.
+// Each calls visit with the index and expiry date of each restore point, newest first. points must
+// be complete and in order. next is the time of this cluster's first complete point after them, or
+// zero if none is committed. The date is zero for a pinned point, and for the newest state.
 //
-// A point ages from the time of the next one. A point inside a gap is another cluster's, so it does
-// not start the aging of this cluster's point before the gap.
+// A point starts to age when the next one supersedes it. A point in a.Gaps was written by another
+// cluster, so it does not supersede this cluster's point before the gap.
 func (a *Ager) Each(points []pack.Moment, next time.Time, visit func(i int, expires time.Time)) {
 	own, following := next, next
 	for i := len(points) - 1; i >= 0; i-- {
@@ -49,9 +49,9 @@ func (a *Ager) Each(points []pack.Moment, next time.Time, visit func(i int, expi
 	}
 }
 
-// Expired marks the points that a compaction may drop. The last point is kept unless dropLast is
-// set: a compaction keeps the newest version of each block anyway, and the last point's expiry
-// later triggers the merge that frees those versions.
+// Expired marks the restore points that a compaction may drop. The last is kept unless dropLast is
+// set: the compaction keeps the newest version of each block anyway, and that point's expiry is
+// what later triggers the merge that frees those versions.
 func (a *Ager) Expired(points []pack.Moment, next time.Time, dropLast bool) []bool {
 	expired := make([]bool, len(points))
 	a.Each(points, next, func(i int, expires time.Time) { expired[i] = a.Passed(expires) && (dropLast || i < len(points)-1) })
@@ -61,25 +61,25 @@ func (a *Ager) Expired(points []pack.Moment, next time.Time, dropLast bool) []bo
 // Run describes what has expired in one run. Zero times mean never.
 type Run struct {
 	*pack.Merged
-	// Inner is the earliest expiry among the points before the last. Rewriting the run frees their data.
+	// Inner is when a restore point other than the run's last first expires. A rewrite frees its data.
 	Inner time.Time
 	// Last is when the restore points that need the run's newest block versions have expired. Only
 	// a merge with the following run or log pack can free those versions.
 	Last time.Time
-	// Upcoming is the earliest expiry that has not passed, or a time before it.
+	// Upcoming is no later than the next time at which one of the run's restore points expires.
 	Upcoming time.Time
 	// Fresh is the number of points that have expired since the gain from rewriting the run was
 	// last measured.
 	Fresh int
 }
 
-// Young reports whether a run's summary shows that none of its points has expired.
+// Young reports whether a compacted run is too recent for any of its restore points to be expired.
 func (a *Ager) Young(r *pack.Merged) bool {
 	return r.Points.Count == 0 || !a.Passed(r.Points.FirstTime.Add(a.Terms.Policy.All))
 }
 
-// Examine describes a run that has a summary. points may be nil if the run is Young. next is as in Each.
-// final is set for the last run.
+// Examine computes when the data in run r expires. r.Points must be set. points may be nil if the
+// run is Young. next is the time of the first restore point after r; final is set if r is newest.
 func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, final bool) Run {
 	x := Run{Merged: r}
 	note := func(expires time.Time) {
@@ -92,7 +92,7 @@ func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, fin
 	if points == nil && r.Points.Count > 0 {
 		x.Upcoming = r.Points.FirstTime.Add(a.Terms.Policy.All)
 	}
-	// A run has a tail if it has versions that are newer than its last point.
+	// tail is set if the run has block versions that are newer than its last complete restore point.
 	tail := r.Last > r.Points.Last
 	a.Each(points, next, func(i int, expires time.Time) {
 		if note(expires); i < len(points)-1 {
@@ -102,8 +102,8 @@ func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, fin
 		}
 	})
 	if tail && !next.IsZero() {
-		// If the last run was written after its tail expired, versions that the log overwrites are
-		// already gone.
+		// Skip the newest run if it was written after its trailing block versions expired: that rewrite
+		// already dropped those that the log packs overwrite.
 		if expires := next.Add(a.Terms.Policy.All); !final || r.Written.Before(expires.Truncate(time.Second)) {
 			expires = timeutil.Max(expires, r.Written)
 			note(expires)
@@ -116,32 +116,32 @@ func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, fin
 // Rewrite is a compaction that frees expired data. It merges Runs runs, starting at index First.
 type Rewrite struct {
 	First, Runs int
-	// Log is set if the runs include the last run, and the versions that the only log pack
-	// overwrites are to be dropped from them. That pack is never compacted, but it may have
-	// replaced all their data.
+	// Log is set if the rewrite includes the newest run, and also drops the block versions that the
+	// single uncompacted log pack overwrites. That pack is never compacted, but it may have replaced
+	// all of the runs' data.
 	Log bool
 }
 
 // Decision says what to do about one run.
 type Decision struct {
-	// Overdue is to be done whatever it frees. Its Runs is 0 if nothing is overdue.
+	// Overdue is a rewrite to do however little it frees. Its Runs is 0 if none is overdue.
 	Overdue Rewrite
-	// Measure are rewrites whose gain is to be measured, in order. The first that is Worthwhile is
-	// to be done.
+	// Measure lists candidate rewrites. The compactor computes how much space each would free, in
+	// order, and performs the first that is Worthwhile.
 	Measure []Rewrite
-	// Costly is set if measuring takes so many requests that its date must be saved in a new
-	// manifest, to avoid repeating it.
+	// Costly is set if computing what a rewrite would free takes many store requests. The date of that
+	// computation must then be saved in a new manifest, so that it is not repeated.
 	Costly bool
 }
 
-// cheapFiles is the number of packs up to which a rewrite is measured at every examination.
+// cheapFiles is the most packs for which every expiry scan computes what a rewrite would free.
 const cheapFiles = 16
 
 // Worthwhile reports whether a rewrite frees enough to be done before it is overdue.
 func Worthwhile(freed, total block.ByteCount) bool { return freed > 0 && 4*freed >= total }
 
-// span returns the merge that frees the newest block versions of run i, and of the expired runs
-// that follow it. The result's Runs is 0 if there is no such merge.
+// span returns the merge that frees the newest block versions of run i, by merging it and any
+// expired runs after it with newer data. The result's Runs is 0 if there is no such merge.
 func (a *Ager) span(runs []Run, i int, oneLogPack bool) Rewrite {
 	end := i
 	for end < len(runs) && a.Passed(runs[end].Last) {
@@ -157,10 +157,10 @@ func (a *Ager) span(runs []Run, i int, oneLogPack bool) Rewrite {
 	return Rewrite{}
 }
 
-// deadlines returns when a rewrite becomes overdue for r.Inner and for r.Last. A point that had
-// expired before the run was written was kept only for a snapshot or clone, so its deadline counts
-// from the writing of the run. Otherwise each deletion of an old snapshot would rewrite the whole
-// volume.
+// deadlines returns when a rewrite becomes overdue for the expiry dates r.Inner and r.Last. A
+// restore point that had expired before the run was written was kept only for a snapshot or clone,
+// so its deadline counts from the writing of the run. Otherwise each deletion of an old snapshot
+// would rewrite the whole volume.
 func (a *Ager) deadlines(r *Run) (inner, last time.Time) {
 	if !r.Inner.IsZero() {
 		inner = timeutil.Max(r.Inner, r.Written).Add(a.Terms.Grace())
@@ -206,7 +206,8 @@ func (a *Ager) Decide(runs []Run, i int, oneLogPack bool) (d Decision) {
 	return Decision{}
 }
 
-// Due returns when a run must be examined again, or zero. It is never within the next Interval.
+// Due returns when run r must next be scanned for expired data, at least Interval from now, or
+// zero.
 func (a *Ager) Due(r *Run) time.Time {
 	due := r.Upcoming
 	if a.Passed(r.Inner) || a.Passed(r.Last) {

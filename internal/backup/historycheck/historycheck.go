@@ -40,10 +40,10 @@ func New(records *client.Client, c clock.Clock) *Checker {
 	return &Checker{records: records, clock: c, busy: make(chan struct{}, 1)}
 }
 
-// Volume checks a volume's backup and reports the result to the cluster. If this is the first check
-// in the generation, the record then accepts what the store has. With content it also reads all
-// data. Damage is a result, not an error. It returns the updated record. Error kinds: Stale;
-// Unavailable; those of the store.
+// Volume checks a volume's backup, reports the result to the cluster, and returns the updated
+// backup record. At the first check after a change of store, the record is made to match the store.
+// If content is set, it also reads all data. Damage is a result, not an error. Error kinds: Stale,
+// Unavailable, and those of the store.
 func (c *Checker) Volume(ctx context.Context, s objstore.Store, id block.VolumeID, content bool) (r record.Record, err error) {
 	if content {
 		if err := c.content(ctx, s, id); err != nil {
@@ -84,7 +84,6 @@ func (c *Checker) Verified(ctx context.Context, s objstore.Store, id block.Volum
 	return err
 }
 
-// read returns a volume's record and its place in the store.
 func (c *Checker) read(ctx context.Context, s objstore.Store, id block.VolumeID) (record.Record, view.Volume, error) {
 	r, cluster, err := c.records.Record(ctx, id)
 	if err == nil && !storeowner.Uses(cluster, s) {

@@ -15,7 +15,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// inspection is one comparison of a history with a record that was read before it.
+// inspection compares a volume's objects in the store with its backup record, which is read first.
 type inspection struct {
 	at     view.Volume
 	record record.Record
@@ -180,7 +180,8 @@ func (x *inspection) compareRuns(ctx context.Context) error {
 	return nil
 }
 
-// ours reports whether the history may end with a pack, and notes the first pack of another cluster.
+// ours reports whether this cluster's backup may end with pack n. It also notes the first pack that
+// another cluster wrote.
 func (x *inspection) ours(n pack.Name) bool {
 	verdict := x.record.Judge(client.PackOf(n))
 	if (verdict == record.Foreign || verdict == record.Disowned) && x.foreign == (record.Pack{}) {
@@ -301,7 +302,7 @@ func (x *inspection) resolvePins(ctx context.Context, h *view.History) error {
 	return err
 }
 
-// findGone lists the damaged objects that no restore point needs any more, and that need no repair.
+// findGone lists the damaged objects that the cluster may forget, as no restore point needs them.
 func (x *inspection) findGone() {
 	for _, d := range x.record.Damage {
 		if k := objstore.Key(d.Object); (d.Repaired || x.record.State == record.Purged) && k != "" && !x.needed[k] && !x.cutOff[k] {
@@ -326,7 +327,7 @@ func (x *inspection) highestEpoch(ctx context.Context) error {
 	return nil
 }
 
-// exists reads an object by its exact key, which a late listing does not affect.
+// exists probes an object with a GET, because a listing may be out of date.
 func exists(ctx context.Context, s objstore.Store, k objstore.Key) (bool, error) {
 	switch _, err := s.Get(ctx, k, 0, 1); {
 	case errors.Is(err, block.NotFound):

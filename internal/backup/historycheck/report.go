@@ -94,7 +94,7 @@ func groupSizeOf(ctx context.Context, at view.Volume) (block.ByteCount, error) {
 	return p.GroupSize, nil
 }
 
-// report records confirmed faults of one volume.
+// report records confirmed damage to one volume's backup in the metadata service.
 func report(ctx context.Context, records *client.Client, r record.Record, faults []view.Fault, groupSize block.ByteCount) error {
 	if mutant.On(mutant.DamageUnreported) {
 		return nil
@@ -136,7 +136,7 @@ func sortFaults(faults []view.Fault) {
 	slices.SortStableFunc(faults, func(a, b view.Fault) int { return cmp.Compare(a.Key, b.Key) })
 }
 
-// volumeOf returns the volume whose directory a key is, or is in.
+// volumeOf parses the cluster and volume IDs from a key that starts with CLUSTER/VOLUME.
 func volumeOf(k objstore.Key) (cluster block.ClusterID, id block.VolumeID, ok bool) {
 	first, rest, _ := strings.Cut(string(k), "/")
 	second, _, _ := strings.Cut(rest, "/")

@@ -100,7 +100,7 @@ func (l *Ledger) checkHead(e *entry, end record.Head, adopting bool) {
 	}
 }
 
-// importPins adds to the record the snapshots and origins that were found only in the store.
+// importPins adds to a backup record the snapshots and clone sources that only the store knew.
 func (l *Ledger) importPins(e *entry, c *pb.Check) {
 	for _, o := range c.GetOrigins() {
 		l.addOrigin(e, record.OriginFromPB(o))
@@ -117,8 +117,8 @@ func (l *Ledger) importPins(e *entry, c *pb.Check) {
 			leftover = true
 			continue
 		}
-		// Allow more than MaxPins: two clusters may each have made that many, and a snapshot left
-		// out would expire.
+		// Allow more than MaxPins snapshots: two clusters that shared the store may each have made that
+		// many, and the restore point of one that is left out would expire.
 		if !known[s.Name] && s.Point.Number != 0 && metadata.CheckSnapshotName(s.Name) == nil && len(known) < 4*record.MaxPins {
 			known[s.Name] = true
 			added = append(added, s)
@@ -139,10 +139,10 @@ func (l *Ledger) importPins(e *entry, c *pb.Check) {
 	}
 }
 
-// dateUnknown sets the name and the deletion time of a volume whose backup was found only in the
-// store. Before cluster version 7 such a backup aged from its last restore point, so one found at
-// the upgrade keeps that age. One found later may belong to a volume that was lost with the
-// metadata, and gets the full retention.
+// dateUnknown sets the name and deletion time of a volume that the cluster knows only from its
+// backup. Before cluster version 7 such a backup aged from its last restore point, so one found
+// during the upgrade keeps that age. One found later may belong to a volume that was lost with the
+// metadata, so it counts as deleted now.
 func (l *Ledger) dateUnknown(e *entry, name string) {
 	if block.CheckName("volume", name) == nil {
 		e.Name = name
@@ -153,7 +153,7 @@ func (l *Ledger) dateUnknown(e *entry, name string) {
 	}
 }
 
-// checkFindings records what a check of a readable history says about pins and damage.
+// checkFindings records what a backup check has found: lost snapshots, and damage that is gone.
 func (l *Ledger) checkFindings(e *entry, c *pb.Check) {
 	lost := make(map[block.MomentNumber]bool)
 	for _, n := range c.GetLost() {
@@ -205,7 +205,7 @@ func (l *Ledger) damage(e *entry, d record.Damage) {
 	e.Unproven = false
 }
 
-// union returns the extents that repair both a and b. It returns nil if either needs a reset.
+// union returns the extents to upload to repair both a and b, or nil if a full upload is needed.
 func union(a, b record.Damage) []record.Extent {
 	if len(a.Extents) == 0 || len(b.Extents) == 0 {
 		return nil
@@ -217,7 +217,7 @@ func covers(known, d record.Damage) bool {
 	return len(known.Extents) == 0 || len(d.Extents) > 0 && slices.Equal(known.Extents, union(known, d))
 }
 
-// repaired marks the damage up to a number as repaired.
+// repaired marks the backup's damage reports with numbers up to upTo as repaired.
 func (e *entry) repaired(upTo record.DamageNumber) {
 	if !slices.ContainsFunc(e.Damage, func(d record.Damage) bool { return !d.Repaired && d.Number <= upTo }) {
 		return

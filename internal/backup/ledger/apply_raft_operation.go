@@ -11,7 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 )
 
-// Effect is what an operation asks of the rest of the replicated state.
+// Effect lists the changes that a backup operation requires in the rest of the Raft state.
 type Effect struct {
 	Volume      block.VolumeID
 	EndOrigin   bool              // neither the volume nor its backup needs the restore point that the volume was made from any more
@@ -77,8 +77,8 @@ func (l *Ledger) Apply(encoded []byte) (Effect, error) {
 	return effect, err
 }
 
-// checkGeneration refuses an operation whose sender looked at the store in another generation
-// (K33).
+// checkGeneration refuses an operation that is based on an outdated view of the backup store, such
+// as one from before its address or owner changed (K33).
 func (l *Ledger) checkGeneration(g record.Generation) error {
 	switch {
 	case g != l.generation:

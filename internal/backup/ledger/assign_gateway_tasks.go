@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// commitHeadsEvery is how often reported upload progress is committed. tickEvery is how often
-	// the date is committed when there is no such progress.
+	// commitHeadsEvery is how often the upload progress that gateways report is committed to Raft.
+	// Without such progress, the date used for retention is still committed every tickEvery.
 	commitHeadsEvery = time.Minute
 	tickEvery        = 10 * time.Minute
-	// expiredPerTick bounds the deletions that one command begins.
+	// expiredPerTick bounds the expired backups whose deletion one Raft command begins.
 	expiredPerTick = 1024
 	// minRetryDelay and maxRetryDelay bound the delay before a task that is still needed is offered again.
 	minRetryDelay = 2 * time.Second
@@ -28,7 +28,7 @@ const (
 	maxUrgentRetryDelay = 30 * time.Second
 	// unableFor is how long a task is not offered to a gateway that could not do it.
 	unableFor = 10 * time.Minute
-	// minClockStep is how far the wall clock must move against the monotonic one for the queues to be rebuilt.
+	// minClockStep is the smallest jump of the wall clock that causes the task queues to be rebuilt.
 	minClockStep = 30 * time.Second
 )
 
@@ -83,15 +83,16 @@ func NewScheduler(env *Env, started time.Time) *Scheduler {
 	}
 }
 
-// date returns the date for retention (K36) that Tick would commit now.
+// date returns the current date for measuring retention (K36), which may not be committed yet.
 func (s *Scheduler) date(env *Env) time.Time {
 	return timeutil.Min(env.Ledger.dateAfter(env.Elapsed-s.ticked, env.Now), env.Now)
 }
 
 func (s *Scheduler) publishes(l *Ledger) bool { return !l.confirmedAt.Before(s.started) }
 
-// listedRecently reports whether the store's ownership tokens were listed within tokenFreshFor,
-// whether or not they showed a conflict. It is always true for a spare store, which has no tokens.
+// listedRecently reports whether the backup store's ownership tokens were listed within
+// tokenFreshFor, with any outcome. It is always true for a store on spare disk space, which has
+// none.
 func (s *Scheduler) listedRecently(env *Env) bool {
 	return env.Ledger.spare() || s.listedIn == env.Ledger.generation && env.Elapsed-s.listed < tokenFreshFor
 }
@@ -106,8 +107,8 @@ func (s *Scheduler) Cluster(env *Env) record.Cluster {
 	}
 }
 
-// NeedToken fails unless a recent token has confirmed that the cluster owns the store, as a new
-// session or deletion requires (K30). Either way, tokens are written more often from now on.
+// NeedToken fails unless the cluster has recently confirmed that it owns the backup store, as a new
+// upload or deletion requires (K30). Any call makes such confirmations more frequent.
 func (s *Scheduler) NeedToken(env *Env) error {
 	s.busy = instant{env.Elapsed, true}
 	if err := env.Ledger.checkOwned(); err != nil || s.listedRecently(env) {
@@ -116,7 +117,7 @@ func (s *Scheduler) NeedToken(env *Env) error {
 	return block.Errorf(block.Behind, "the cluster has yet to confirm that it owns the backup store; try again")
 }
 
-// PrepareDraw fills in the leader's part of a request for a token.
+// PrepareDraw fills in the fields that the leader supplies in a request for an ownership token.
 func (s *Scheduler) PrepareDraw(env *Env, d *pb.Draw, random [16]byte) {
 	d.Random, d.Reuse, d.Publishes = random[:], nil, s.publishes(env.Ledger)
 	if last := env.Ledger.LastToken(); last.Number >= s.firstToken {
@@ -132,16 +133,16 @@ func (s *Scheduler) Drawn(env *Env) record.Token {
 	return record.Token{}
 }
 
-// Confirmed notes that the confirmation of token t was committed. It ignores a token from an
-// earlier Raft term, because a copy of the cluster may have that token too.
+// Confirmed notes that ownership token t was written to the backup store and confirmed. It ignores
+// a token from an earlier Raft term, because a clone of the cluster may have that token too.
 func (s *Scheduler) Confirmed(env *Env, g record.Generation, t record.Token) {
 	if g == env.Ledger.generation && (t == (record.Token{}) || t.Number >= s.firstToken) {
 		s.listed, s.listedIn = env.Elapsed, g
 	}
 }
 
-// MayAcquire refuses a compactor while a session may be running. Error kinds: Held; those of
-// NeedToken.
+// MayAcquire refuses a separate compactor for a backup while a gateway may be uploading to it.
+// Error kinds: Held, and those of NeedToken.
 func (s *Scheduler) MayAcquire(env *Env, id block.VolumeID) error {
 	if e := env.Ledger.entries[id]; e != nil && s.inUse(env, e) {
 		return block.Errorf(block.Held, "volume %s is attached, so only its gateway may compact its backup", e.label())
@@ -169,9 +170,9 @@ func addsTo(r record.Report, e *entry) bool {
 	return r.Head.Pack.Compare(e.Head.Pack) > 0 || r.Head.Pack == e.Head.Pack && r.Head.Point.Number > e.Head.Point.Number || repairs || final
 }
 
-// Tick returns the operation that commits the date, the reported heads and the deletions that are
-// due, or nil if it is too early for one. The elapsed time that it adds to the date is never
-// counted again, even if the operation is not committed, so the date can lag but cannot run ahead.
+// Tick returns the periodic Raft operation that commits the retention date, upload progress and due
+// deletions, or nil if it is too early for one. The elapsed time that it adds to the date is never
+// counted again, even if the operation is lost, so the date can lag but cannot run ahead.
 func (s *Scheduler) Tick(env *Env, force bool) *pb.Op {
 	l, counted := env.Ledger, env.Elapsed-s.ticked
 	s.pruneOverdue(env)
@@ -298,7 +299,7 @@ func (s *Scheduler) Poll(env *Env, p record.Poll) (reply record.PollReply) {
 		s.renew(env, p.Gateway, taskKey{t.Kind, t.Volume})
 	}
 	if env.Ledger.settings.Address != "" {
-		// TaskToken comes last, because assigning the other kinds may make it due.
+		// TaskToken, which confirms store ownership, is last because other tasks may make it due.
 		for _, kind := range []record.TaskKind{
 			record.TaskClaim, record.TaskPublish, record.TaskSurvey, record.TaskCheck, record.TaskRepair,
 			record.TaskUpload, record.TaskCompact, record.TaskDelete, record.TaskToken,
@@ -310,7 +311,7 @@ func (s *Scheduler) Poll(env *Env, p record.Poll) (reply record.PollReply) {
 	return reply
 }
 
-// acceptReport keeps a report until the next tick. It reports whether the session may continue.
+// acceptReport buffers upload progress for the next Tick. It reports whether the upload may go on.
 func (s *Scheduler) acceptReport(env *Env, r record.Report) bool {
 	e, err := env.Ledger.accepts(r)
 	if err != nil {
@@ -334,7 +335,7 @@ func validKey(l *Ledger, k taskKey) bool {
 	return k.kind >= record.TaskCheck && k.kind <= record.TaskDelete && l.entries[k.volume] != nil
 }
 
-// renew extends a lease, or takes over one that an earlier leader gave.
+// renew extends a gateway's lease on a task, even a lease that an earlier leader granted.
 func (s *Scheduler) renew(env *Env, gateway metadata.GatewayID, k taskKey) {
 	if !validKey(env.Ledger, k) {
 		return
@@ -384,8 +385,8 @@ func needsToken(kind record.TaskKind) bool {
 	return kind == record.TaskPublish || kind == record.TaskUpload || kind == record.TaskCompact || kind == record.TaskDelete
 }
 
-// allowed reports whether the cluster's ownership and knowledge of the store let tasks of a kind
-// run.
+// allowed reports whether tasks of a kind may run now. Most need the cluster to own the backup
+// store, and compaction and deletion also need every backup in it to have been checked.
 func (s *Scheduler) allowed(l *Ledger, kind record.TaskKind) bool {
 	switch kind {
 	case record.TaskClaim, record.TaskToken:

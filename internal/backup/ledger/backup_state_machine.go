@@ -12,11 +12,11 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// journalSize is how many changed records a Scheduler may fall behind before it reads them all.
+// journalSize is how many record changes are remembered. A Scheduler that misses more rescans all.
 const journalSize = 8192
 
-// anyEpoch, as the value of Record.Legacy, makes the record accept packs of any epoch until the
-// backup has been checked against the store.
+// anyEpoch, as the value of Record.Legacy, accepts packs of any epoch as this cluster's own, until
+// the backup has been checked against the store.
 const anyEpoch = block.MaxVolumeEpoch
 
 // Settings are the cluster's settings that concern the ledger.
@@ -45,7 +45,7 @@ type Ledger struct {
 	indexes
 }
 
-// entry is a record with its volume.
+// entry is a volume's backup record, with the volume's metadata.
 type entry struct {
 	record.Record // without Generation and Cloned, which view fills in
 	// volume has the fields of the volume's metadata that the ledger needs (see describe). It is nil
@@ -133,7 +133,7 @@ func (l *Ledger) changedSince(n int) ([]block.VolumeID, bool) {
 	return l.journal[len(l.journal)-behind:], true
 }
 
-// drop removes a record, and with it the pins that it holds on others.
+// drop removes a backup record, and unpins the restore points that its volume was cloned from.
 func (l *Ledger) drop(e *entry) {
 	l.releaseOrigins(e, func(record.Origin) bool { return true })
 	delete(l.entries, e.Volume)
@@ -191,7 +191,7 @@ func (l *Ledger) IDs(after block.VolumeID) []block.VolumeID {
 	return all
 }
 
-// Date returns the committed date, or zero if there has never been a store.
+// Date returns the committed date against which retention is measured, or zero without a backup.
 func (l *Ledger) Date() time.Time { return l.date }
 
 // Ownership returns whether the cluster may use its store.
@@ -199,7 +199,7 @@ func (l *Ledger) Ownership() record.Ownership { return l.ownership }
 
 func (l *Ledger) spare() bool { return strings.HasSuffix(l.settings.Address, "?spare") }
 
-// keep returns the retention. A spare store has a fixed retention, whatever the settings are.
+// keep returns the retention. It is fixed for a store on spare disk space, whatever the settings.
 func (l *Ledger) keep() record.Retention {
 	if l.spare() {
 		return record.Retention{All: record.SpareKeep}
@@ -209,12 +209,12 @@ func (l *Ledger) keep() record.Retention {
 
 func (l *Ledger) day() time.Duration { return (&record.Cluster{Spare: l.spare()}).Day() }
 
-// adopted reports whether the store has been listed and every backup checked in this generation, so
-// that all snapshots and clones are known (K37).
+// adopted reports whether the current store has been listed and every backup in it checked, so that
+// all snapshots and clones are known (K37).
 func (l *Ledger) adopted() bool { return l.surveyed == l.generation && len(l.unadopted) == 0 }
 
-// Configure applies changed settings. explicit means that the operator set backup=, perhaps to the
-// value that it already had. restart means that the store may have been emptied.
+// Configure applies changed backup settings. explicit means that the operator set the store's
+// address, even if to the same value. restart means that the store may have been emptied.
 func (l *Ledger) Configure(s Settings, explicit, restart bool) {
 	before := l.settings
 	l.settings = s
@@ -268,15 +268,16 @@ func (l *Ledger) nextGeneration() {
 	}
 }
 
-// Restart is called when one metadata member continues without the others. Their last commands may
-// be lost, so the store is checked again, and the revision jumps above any that they published.
+// Restart is called when one metadata member is forced to continue alone. The others' last commands
+// may be lost, so all backups are checked again, and the catalog revision jumps above any that they
+// may have written to the store.
 func (l *Ledger) Restart() {
 	l.revision += claimMargin
 	l.nextGeneration()
 }
 
-// Recover is called after --accept-older. The store may be ahead of every record, and the settings
-// may be older than the store's, so nothing is written until an operator sets backup= (K30).
+// Recover is called after the metadata was recovered from stale state (--accept-older). The backup
+// store may be newer, so nothing is written to it until an operator sets its address again (K30).
 func (l *Ledger) Recover() {
 	l.ownership = record.Recovered
 	for _, id := range l.IDs(block.VolumeID{}) { // in order, because cancelling assigns revisions

@@ -21,8 +21,8 @@ const (
 	maxStores = 16
 	// maxNumber bounds token numbers and revisions that come from a store, so that they never wrap.
 	maxNumber = 1 << 62
-	// claimMargin is added to the revision of the store's newest catalog when the store is claimed,
-	// because the other cluster may have published records with higher revisions.
+	// claimMargin is how far the catalog revision skips ahead when this cluster takes over a store,
+	// because the other cluster may have written volume records newer than its last catalog.
 	claimMargin = 1 << 20
 )
 
@@ -86,10 +86,9 @@ func (l *Ledger) detectConflict(seen []record.Token, newest record.TokenNumber) 
 	}
 }
 
-// mayWriteTokens reports whether the cluster may write tokens and catalogs. During a conflict
-// between a cluster and a copy of it, only the probable original may. publishes identifies the
-// original: it is set if the cluster has confirmed a token since its leader started, which a copy
-// has not.
+// mayWriteTokens reports whether the cluster may write ownership tokens and catalogs to the store.
+// If a clone of the cluster also uses the store, only the probable original may. publishes marks
+// the original: it has confirmed a token since its leader started, which a clone has not.
 func (l *Ledger) mayWriteTokens(publishes bool) bool {
 	return l.ownership == record.Owned || l.ownership == record.Conflict && publishes
 }
@@ -102,8 +101,8 @@ func (l *Ledger) draw(d *pb.Draw) error {
 	}
 	l.detectConflict(seen, newest)
 	last := l.LastToken()
-	// A token is reused until it is confirmed, so that a store outage uses up only one token per
-	// Raft term.
+	// Hand out the same ownership token until it is confirmed, so that a store outage uses up only one
+	// token per Raft term.
 	reusable := last != (record.Token{}) && last == record.TokenFromPB(d.GetReuse()) && last.Number == l.last && last.Number >= newest &&
 		!slices.ContainsFunc(l.stores, func(s store) bool { return s.confirmed == last })
 	if reusable || !l.mayWriteTokens(d.GetPublishes()) {

@@ -23,7 +23,7 @@ const (
 	// originRecheck is how often a new store is searched for a volume's origin (the restore point
 	// that it was made from) after a search has failed.
 	originRecheck = 5 * time.Minute
-	// errorRecheck is how often an unreadable history is checked, and a blocked expiry tried.
+	// errorRecheck is the retry interval for checking an unreadable backup, and for blocked expiry.
 	errorRecheck = time.Hour
 	// commandDeleteTimeout is how long a CLI command has to finish a deletion that it began, before
 	// a gateway takes over.
@@ -44,9 +44,9 @@ type Holder struct {
 	Active       bool          // it may still be serving the volume
 	SinceRenewal time.Duration // since its last renewal
 	Legacy       bool          // it runs a release without backup sessions
-	// NotRenewed means that it has not renewed its lease with this leader, so its lag is not known.
+	// NotRenewed is set if the gateway's lag is unknown, as it has renewed no lease with this leader.
 	NotRenewed bool
-	// CaughtUp means that its last renewal had nothing waiting to be uploaded.
+	// CaughtUp is set if the gateway had nothing left to upload at its last lease renewal.
 	CaughtUp bool
 }
 
@@ -55,7 +55,7 @@ type Env struct {
 	Ledger  *Ledger
 	Now     time.Time     // the median wall clock
 	Elapsed time.Duration // the leader's monotonic clock
-	// Holder is asked about volumes that are open.
+	// Holder returns what the leader knows about the gateway that has a volume open.
 	Holder func(*metadata.Volume) Holder
 }
 
@@ -83,8 +83,8 @@ func (env *Env) detachedFor(e *entry, h Holder) time.Duration {
 	return env.since(e.ClosedAt)
 }
 
-// untilDate returns the shortest time in which the committed date can reach t. The date runs at
-// most a tenth faster than real time.
+// untilDate returns the shortest real time in which the date used for retention can reach t. That
+// date runs at most 10% faster than real time.
 func (s *Scheduler) untilDate(env *Env, t time.Time) time.Duration {
 	if d := t.Sub(s.date(env)); d > 0 {
 		return max(d/11*10, time.Second)
@@ -168,8 +168,8 @@ func (s *Scheduler) volumeTaskDue(env *Env, e *entry, kind record.TaskKind) (tim
 		}
 		return wait, true
 	case record.TaskDelete:
-		// Do not wait for the deletion to be published, or a full store would never be freed. The
-		// task publishes it.
+		// Do not wait until the deletion is recorded in the store, or a full store could never be freed.
+		// The task records it there itself.
 		if e.Deletion == record.NotDeleting {
 			return 0, false
 		}
@@ -186,13 +186,13 @@ func (s *Scheduler) volumeTaskDue(env *Env, e *entry, kind record.TaskKind) (tim
 	return 0, false
 }
 
-// needsSessionRestart reports whether the upload session of an open volume was fenced, by a deletion
-// or by a compactor while the backup was off. An idle session sends no report, so it would never find out.
+// needsSessionRestart reports whether an open volume's upload was fenced, by a backup deletion or
+// by a compactor while backup was off. An idle upload sends no reports, so it would never notice.
 func (l *Ledger) needsSessionRestart(e *entry) bool {
 	return e.Fenced && e.SessionOpening == e.Opened && writable(e.volume) && e.Adopted == l.generation
 }
 
-// inUse reports whether a session may be running for the volume.
+// inUse reports whether a gateway may be uploading to the volume's backup.
 func (s *Scheduler) inUse(env *Env, e *entry) bool {
 	return !e.excluded() && env.holder(e).Active || e.running() && !e.Final && s.closing(env, e.Volume)
 }
@@ -234,7 +234,7 @@ func checkDue(env *Env, e *entry) (time.Duration, bool) {
 	return wait, true
 }
 
-// lastCheck returns t, or when the volume was created if t is zero.
+// lastCheck returns t, the time of a backup's last check, or the volume's creation time if none.
 func (e *entry) lastCheck(t time.Time) time.Time {
 	if t.IsZero() && e.volume != nil {
 		return e.volume.Created
@@ -256,7 +256,6 @@ func pinnedBeyondHead(l *Ledger, e *entry) bool {
 	return slices.ContainsFunc(e.Snapshots, func(s record.Snapshot) bool { return s.Point.Number > head && !s.Lost })
 }
 
-// taskKey identifies a task.
 type taskKey struct {
 	kind   record.TaskKind
 	volume block.VolumeID

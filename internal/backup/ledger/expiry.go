@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	// maxCounted bounds the time that one tick adds, so that the arithmetic cannot overflow.
+	// maxCounted bounds how far one Raft command advances the retention date, to prevent overflow.
 	maxCounted = 10 * 365 * 24 * time.Hour
 	// revisitDays is the longest time between compactions of an existing volume's backup. Without
 	// it, a retention that was changed during a compaction might never be applied.
 	revisitDays = 30
 )
 
-// dateAfter returns the committed date after counted has elapsed on the leader's monotonic clock
-// (K36). The date follows the wall clock, but advances by at most 1.1 times counted, and never goes
-// back.
+// dateAfter returns the date for measuring retention (K36) once the leader's monotonic clock has
+// advanced by counted. The date follows the wall clock, but advances by at most 1.1 times counted,
+// and never goes back.
 func (l *Ledger) dateAfter(counted time.Duration, wall time.Time) time.Time {
 	counted = min(max(counted, 0), maxCounted)
 	limit := l.date.Add(counted + counted/10)
@@ -31,7 +31,7 @@ func (l *Ledger) dateAfter(counted time.Duration, wall time.Time) time.Time {
 	return limit
 }
 
-// expiryDate returns the date that the current command measures retention against.
+// expiryDate returns the date against which the Raft command being applied measures retention.
 func (l *Ledger) expiryDate() time.Time { return timeutil.Min(l.dateAfter(0, l.now), l.now) }
 
 func (l *Ledger) tick(counted time.Duration, reports []record.Report, expired []block.VolumeID) {
@@ -106,8 +106,8 @@ func (e *entry) checkEpoch(epoch block.VolumeEpoch) error {
 	return nil
 }
 
-// MayRaiseFloor fails unless the holder of epoch may drop the unpinned restore points up to upTo.
-// changes reports whether that raises the record's Floor, and so needs a Raft command.
+// MayRaiseFloor fails unless the compactor with this epoch may drop the unpinned restore points up
+// to upTo. changes reports whether that raises the record's Floor, and so needs a Raft command.
 func (l *Ledger) MayRaiseFloor(g record.Generation, id block.VolumeID, epoch block.VolumeEpoch, upTo block.MomentNumber) (changes bool, err error) {
 	e, err := l.find(id)
 	if err != nil || g != l.generation {
@@ -153,7 +153,7 @@ func (l *Ledger) compacted(e *entry, c *pb.Compacted) (effect Effect, err error)
 	return effect, nil
 }
 
-// expiresAt returns the date at which the last state of a purged volume has expired (K36).
+// expiresAt returns when the last restore point of a permanently deleted volume expires (K36).
 func (l *Ledger) expiresAt(e *entry) time.Time { return e.DeletedAt.Add(l.keep().Longest()) }
 
 // mayDelete fails unless the deletion of a backup may begin (K37).

@@ -21,7 +21,7 @@ const (
 	// lateAfter is how long a publication may be pending, or a task may keep failing, before status
 	// reports it.
 	lateAfter = time.Minute
-	// maxDateLag is how far the committed date may lag before status explains why nothing expires.
+	// maxDateLag is how far the retention date may trail the wall clock before status reports it.
 	maxDateLag = 30 * 24 * time.Hour
 
 	startGateway = "start a gateway that runs this release; it does this work automatically"
@@ -54,7 +54,7 @@ func (s *Scheduler) Describe(env *Env, id block.VolumeID) *metadata.VolumeBackup
 	return b
 }
 
-// incomplete reports whether the store is known to lack older writes.
+// incomplete reports whether a volume's backup is known to lack some of the volume's older data.
 func (s *Scheduler) incomplete(env *Env, e *entry) bool {
 	if !e.Incomplete {
 		return false
@@ -91,7 +91,7 @@ func (r *report) add(f finding, e *entry, detail string) {
 }
 
 // Health returns what an operator should know about the backup (K33). Problems make the cluster
-// unhealthy, but all are marked Aside, so that a rolling restart does not wait for the backup.
+// unhealthy, but have Problem.Aside set, so that a rolling restart does not wait for them.
 func (s *Scheduler) Health(env *Env) (problems, warnings []metadata.Problem) {
 	l := env.Ledger
 	add := func(code metadata.ProblemCode, warning bool, what, do string) {
@@ -332,7 +332,7 @@ func (s *Scheduler) newestPoint(env *Env, e *entry) block.MomentNumber {
 	return e.Head.Point.Number
 }
 
-// overdueFor returns for how long the writes of earlier openings may have been missing from the store.
+// overdueFor returns how long writes from before the volume was reopened may have lacked a backup.
 func (s *Scheduler) overdueFor(env *Env, e *entry) time.Duration {
 	d, ok := s.overdue[e.Volume]
 	if !ok || e.Opened == d.opening || s.caughtUp(env, e, d) {
@@ -341,8 +341,8 @@ func (s *Scheduler) overdueFor(env *Env, e *entry) time.Duration {
 	return env.Elapsed - d.since
 }
 
-// caughtUp reports whether the missing writes of d have been uploaded. It assumes so for an older
-// gateway, which does not report its progress and has a warning of its own.
+// caughtUp reports whether the overdue upload d has finished. It assumes so if a gateway of an
+// older release has the volume, since that reports no progress and triggers a separate warning.
 func (s *Scheduler) caughtUp(env *Env, e *entry, d overdueUpload) bool {
 	if e == nil || e.Final || e.State != record.Live || e.excluded() || e.Legacy > d.opening {
 		return true

@@ -62,7 +62,7 @@ func (l *Ledger) header() *pb.Header {
 type Loader struct {
 	Cluster  block.ClusterID
 	Settings Settings
-	// Volume returns a live or trashed volume of the restored state.
+	// Volume looks up a volume, even one in the trash, in the Raft snapshot being loaded.
 	Volume func(block.VolumeID) (metadata.Volume, bool)
 	// Ledger is nil until the header has been loaded.
 	Ledger *Ledger

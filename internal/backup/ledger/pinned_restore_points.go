@@ -14,8 +14,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// A clone's pin is stored in the clone's record, as one of its Origins. The source only has an
-// index of them, so its record does not grow with the number of clones.
+// A clone's pin on its source restore point is stored in the clone's backup record, in Origins. The
+// source has only an index of such pins, so its record does not grow with the number of clones.
 
 // clonedPoint is a restore point with the volumes that pin it.
 type clonedPoint struct {
@@ -30,7 +30,7 @@ func (l *Ledger) isPinned(e *entry, n block.MomentNumber) bool {
 }
 
 // mayPin fails unless a new snapshot or clone may pin restore point p (K32, K37). exact is false
-// for requests from older programs, which may pin a point beyond the committed head.
+// for requests from older releases, which may pin a point whose upload is not yet committed.
 func (l *Ledger) mayPin(e *entry, p record.Point, exact bool) error {
 	head := e.Head.Point
 	switch {
@@ -109,8 +109,8 @@ func (l *Ledger) unpinned(e *entry) {
 	l.reindex(e)
 }
 
-// MayClone fails unless a new volume may pin its origin, the restore point that it is made from.
-// Update then makes the pin.
+// MayClone fails unless a new volume may be cloned from restore point o. It changes nothing; Update
+// later pins the point, so that it does not expire.
 func (l *Ledger) MayClone(o *metadata.Origin) error {
 	if o == nil || o.Loose || o.Cluster != l.cluster || l.entries[o.Volume] == nil {
 		return nil
@@ -145,7 +145,7 @@ func (l *Ledger) indexOrigin(clone block.VolumeID, o record.Origin) {
 	points[o.Point.Number].by.put(clone, true)
 }
 
-// releaseOrigins removes some of the pins that e holds.
+// releaseOrigins unpins those of e's source restore points for which the callback returns true.
 func (l *Ledger) releaseOrigins(e *entry, which func(record.Origin) bool) {
 	var kept []record.Origin
 	for _, o := range e.Origins {
@@ -179,7 +179,8 @@ func (l *Ledger) backupNeedsNoOrigin(e *entry) (endOrigin bool) {
 	return e.State != record.Purged && e.volume.Origin != nil && !e.needsOrigin()
 }
 
-// DropOrigin is an older program's report that it has deleted a clone's backup. Error kind: Held.
+// DropOrigin unpins a clone's source when an older release has deleted the clone's backup. Error
+// kind: Held.
 func (l *Ledger) DropOrigin(source, clone block.VolumeID) error {
 	e := l.entries[clone]
 	switch {
@@ -205,7 +206,7 @@ func (l *Ledger) Forget(id block.VolumeID, epoch block.VolumeEpoch, before time.
 	return nil
 }
 
-// MayForget reports whether an older gateway may compact.
+// MayForget fails unless a gateway of an older release may compact a volume's backup.
 func (l *Ledger) MayForget(id block.VolumeID, epoch block.VolumeEpoch) error {
 	e, err := l.find(id)
 	if err != nil {
@@ -217,7 +218,8 @@ func (l *Ledger) MayForget(id block.VolumeID, epoch block.VolumeEpoch) error {
 	return l.checkOwned()
 }
 
-// LegacyPins returns a volume's pins in the form that older gateways know, and its FloorTime.
+// LegacyPins returns a volume's snapshots and clones in the form that older gateways know, and the
+// time before which other restore points may have been dropped.
 func (l *Ledger) LegacyPins(id block.VolumeID) (pins []metadata.Snapshot, forgotten time.Time) {
 	e := l.entries[id]
 	if e == nil {
@@ -233,7 +235,7 @@ func (l *Ledger) LegacyPins(id block.VolumeID) (pins []metadata.Snapshot, forgot
 	return pins, e.FloorTime
 }
 
-// cloneNames lists the first volumes that pin a point of e.
+// cloneNames names the first few volumes that were cloned from e and still depend on its backup.
 func (l *Ledger) cloneNames(e *entry) string {
 	all := set{}
 	for _, c := range l.clones[e.Volume] {

@@ -92,7 +92,7 @@ func (l *Ledger) mayBegin(e *entry, seen record.Pack, seenWriter record.Writer, 
 	return block.Errorf(block.Invalid, "an upload of volume %s cannot continue from pack %v: its backup ends at pack %v", e.label(), b.Follows.Pack, e.Head.Pack)
 }
 
-// raiseHead moves the head forward to h, if that is later.
+// raiseHead makes h the backup's head (its last committed pack), unless h is older.
 func (l *Ledger) raiseHead(e *entry, h record.Head) {
 	if h.Pack.Compare(e.Head.Pack) < 0 {
 		return
@@ -111,15 +111,15 @@ func (l *Ledger) raiseHead(e *entry, h record.Head) {
 	l.setHead(e, h)
 }
 
-// adoptHead makes h the head although it may be earlier, after a change of store or for a reset.
+// adoptHead makes h the backup's head even if h is older, after a change of store or for a reset.
 func (l *Ledger) adoptHead(e *entry, h record.Head) {
 	none := h.Pack == (record.Pack{})
 	if !none && h.Pack.Compare(e.Head.Pack) >= 0 {
 		l.raiseHead(e, h)
 		return
 	}
-	// The sessions between the two heads are no longer in Writers. Their packs must not be judged
-	// Foreign.
+	// e.Writers no longer lists the uploads between the old and the new head. Raise e.Legacy, so that
+	// their packs are not mistaken for another cluster's.
 	e.Legacy = max(e.Legacy, e.Head.Pack.Epoch)
 	e.Floor = min(e.Floor, h.Point.Number)
 	if e.hasData() {
@@ -146,7 +146,7 @@ func (l *Ledger) setHead(e *entry, h record.Head) {
 	}
 }
 
-// accepts returns the record that a report is for. Error kinds: Fenced, Invalid.
+// accepts validates a progress report, and returns its backup record. Error kinds: Fenced, Invalid.
 func (l *Ledger) accepts(r record.Report) (*entry, error) {
 	e := l.entries[r.Volume]
 	switch {
@@ -177,8 +177,8 @@ func (l *Ledger) report(r record.Report) error {
 	return nil
 }
 
-// advance commits a head that a CLI command has found in the store (K32). The running session need
-// not be fenced, because it could have reported that pack itself.
+// advance commits h, the last pack that a CLI command has found in the store, as the backup's head
+// (K32). A running upload need not be fenced, because it could have reported that pack itself.
 func (l *Ledger) advance(e *entry, seen record.Pack, opened block.VolumeEpoch, h record.Head) error {
 	switch {
 	case h.Pack == e.Head.Pack && h.Point.Number <= e.Head.Point.Number: // the same request again
@@ -201,7 +201,7 @@ func (e *entry) legacyMayCutOff(p record.Pack) bool {
 	return e.State == record.Live && writable(e.volume) && e.Opened <= e.Legacy && p.Epoch < e.Opened && e.SessionOpening < e.Opened
 }
 
-// foreign handles a pack of an unknown writer (K31).
+// foreign handles a report that pack p was written by another cluster (K31).
 func (l *Ledger) foreign(e *entry, p record.Pack) {
 	switch l.judgePack(e, p) {
 	case record.Foreign:

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// replyBytes bounds the records in one reply.
+	// replyBytes bounds the total size of the backup records in one RPC reply.
 	replyBytes = 4 << 20
 	// changedPerReply bounds the volumes that are published before the progress is committed.
 	changedPerReply = 256
@@ -58,7 +58,8 @@ func (e *entry) unpublished() bool {
 	return e.Revision > e.Published && (!e.excluded() || e.Published > 0 || e.Head != (record.Head{}))
 }
 
-// finishPublication drops what a purged volume only kept for its last publication.
+// finishPublication is called once e's changes are in the store. It frees a purged volume's
+// metadata.
 func (e *entry) finishPublication() {
 	e.ChangedAt = time.Time{}
 	if e.State == record.Purged {

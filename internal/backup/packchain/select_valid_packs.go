@@ -24,15 +24,15 @@ const (
 // Rule is what the cluster knows about a volume's history. The zero Rule accepts whatever a
 // reader would find.
 type Rule struct {
-	// Judge may be nil if every pack is eligible.
+	// Judge decides whether a pack may be part of the backup. If it is nil, every pack may.
 	Judge func(pack.Name) Verdict
-	// Head is a pack that was stored with all its predecessors, or zero.
+	// Head is the last pack known to have been stored with all its predecessors, or zero.
 	Head   pack.Name
 	Digest pack.Digest // of Head; 0 if unknown
-	// Adopting is set if Head may have been written to another store, so that its absence here is
-	// no loss.
+	// Adopting is set if the backup store may have changed since Head was written. A missing Head then
+	// does not count as data loss.
 	Adopting bool
-	// First is the first pack of the last session, or zero. A listing might not show it yet.
+	// First is the first pack of the latest upload session, or zero. Listings may not show it yet.
 	First pack.Name
 	// Unreadable are objects known to be damaged. The history ends before them.
 	Unreadable []objstore.Key
@@ -42,8 +42,8 @@ type Rule struct {
 type Selection struct {
 	// Eligible are the uncompacted packs that the history may contain, in the listing's order.
 	Eligible []Pack
-	// Foreign is the oldest pack of another cluster that readers could reach, or zero. ForeignBase
-	// means that the manifest's runs already include such packs. No pack is then eligible.
+	// Foreign is the oldest pack of another cluster that readers could reach, or zero. ForeignBase is
+	// set if such packs have already been compacted into this backup. Eligible is then empty.
 	Foreign     pack.Name
 	ForeignBase bool
 }
@@ -126,9 +126,9 @@ func (w *without) List(ctx context.Context, prefix string, after objstore.Key) (
 // trusted. They are above every real LSN, so any gateway that resumes from one, even an old
 // gateway, zeroes the group in the backup and uploads it again (K39).
 const (
-	// Reset is written for every group in the history when the whole volume must be uploaded again.
+	// Reset is the LSN recorded for every group when the whole volume must be uploaded again.
 	Reset = ^block.LSN(0)
-	// Stale is written for a single group that is found to differ from the volume.
+	// Stale is the LSN recorded for a single group whose backup is found to differ from the volume.
 	Stale = Reset - 1
 )
 
@@ -145,19 +145,19 @@ type Pack struct {
 // Survey is the readable part of a volume's history that a Rule accepts.
 type Survey struct {
 	Manifest *pack.Manifest // nil if there is none
-	// Runs is how many of the manifest's runs are readable. If it is not all, Log is empty.
+	// Runs counts the manifest's readable compacted runs. If any run is unreadable, Log is empty.
 	Runs int
 	// Log are the packs that follow the manifest, oldest first.
 	Log []Pack
 	// Lost is a missing or damaged object at which the history ends early, or empty. A single
 	// survey does not prove a loss (K23).
 	Lost objstore.Key
-	// Foreign and ForeignBase are as in Selection.
+	// Foreign and ForeignBase report packs that another cluster wrote; see Selection.
 	Foreign     pack.Name
 	ForeignBase bool
 	// Epoch is the highest epoch among the listed log packs and manifests.
 	Epoch block.VolumeEpoch
-	// End is filled in by Volume.Survey, but not by Volume.Locate.
+	// End describes the last usable pack. view.Volume.Survey sets it, but view.Volume.Locate does not.
 	End End
 }
 
@@ -165,7 +165,8 @@ type Survey struct {
 type End struct {
 	Name   pack.Name // zero if the history is empty
 	Digest pack.Digest
-	// Last, Time and Incomplete describe the last restore point.
+	// Last and Time are the number and time of the last restore point. Incomplete is set if that point
+	// lacks some of the volume's data.
 	Last       pack.MomentNumber
 	Time       time.Time
 	Incomplete bool
@@ -185,13 +186,13 @@ func (e *End) Resetting() bool {
 
 // Gap describes how a history continues after restore points that it does not contain.
 type Gap struct {
-	// To is the name that the next pack follows. No pack needs to exist under it. If it is not
-	// the history's last pack, the log is compacted, and readers ignore all packs before To.
+	// To is the pack name that the next pack gives as its predecessor; no such pack need exist. If it
+	// is not the last readable pack, the log is compacted, and readers ignore all packs before To.
 	To pack.Name
 	// Reset marks every group in the history for a new upload. Without it, each group's upload
 	// continues from its position (LSN) at the end of the readable history.
 	Reset bool
-	// Own is the last restore point known to be this cluster's, and Next is the first after the
-	// gap. They matter only if the manifest has compacted packs of another cluster.
+	// Own is the last restore point known to be this cluster's, and Next is the first after the gap.
+	// They matter only if another cluster's packs have been compacted into the backup.
 	Own, Next pack.MomentNumber
 }

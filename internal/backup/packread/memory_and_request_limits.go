@@ -18,7 +18,7 @@ const (
 	Memory = 256 * block.MiB
 
 	spanBytes = 2 * block.MiB
-	// pageBytes lets the cache hold a page of each of the 256 packs of a compaction.
+	// pageBytes is the read-ahead unit. The cache fits one page for each of a compaction's 256 inputs.
 	pageBytes = 512 * block.KiB
 )
 
@@ -142,7 +142,8 @@ func (o Object) fetch(ctx context.Context, paged bool) pack.Fetch {
 // Opener returns the function with which to open a pack that is about to be read in bulk.
 func (o Object) Opener(ctx context.Context) pack.Fetch { return o.fetch(ctx, o.small()) }
 
-// Table reads the table of a part, and reads ahead. It returns nil if the part has no table.
+// Table reads the block table of one group in a pack, with read-ahead. It returns nil if none
+// exists.
 func (o Object) Table(ctx context.Context, p *pack.Pack, part *pack.Part) (*pack.Table, error) {
 	t, err := p.TableFrom(part, o.fetch(ctx, o.paged(p)))
 	if errors.Is(err, block.Corrupt) { // the damage may have happened in transit
@@ -152,7 +153,7 @@ func (o Object) Table(ctx context.Context, p *pack.Pack, part *pack.Part) (*pack
 	return t, err
 }
 
-// Job asks for blocks of one table.
+// Job is a request to read some blocks of one protection group from a pack.
 type Job struct {
 	Object Object
 	Pack   *pack.Pack
@@ -178,8 +179,8 @@ func Read(ctx context.Context, jobs []Job) error {
 				if err := failed.Err(); err != nil {
 					return err
 				}
-				// Requests use ctx, not failed, because other readers may be waiting for the same
-				// pages.
+				// The request uses ctx, not the errgroup's context: other readers may be waiting for the same
+				// cached pages, and must not fail with this one.
 				err := j.Object.withSlot(failed, func() error { return j.read(ctx, s, turn) })
 				if err != nil && failed.Err() == nil {
 					return block.Wrap(block.KindOf(err), err, "pack %v", j.Pack.Name)
@@ -282,9 +283,9 @@ func (o Object) Urgent(ctx context.Context, chunk pack.Span) ([]byte, error) {
 	return o.cached(ctx, x)
 }
 
-// Fill reads a chunk as a bulk request. live is how many of the chunk's blocks the volume needs,
-// and the chunk stays cached only until Fill has been asked for that many. Sequential data thus
-// leaves the cache at once, and does not evict chunks with scattered blocks.
+// Fill reads a chunk for the background copy of a restored volume. live is how many of the chunk's
+// blocks the volume needs; the chunk is evicted once Fill has been asked for that many. Sequential
+// data thus leaves the cache at once, and does not evict chunks with scattered blocks.
 func (o Object) Fill(ctx context.Context, chunk pack.Span, live block.Count) (b []byte, err error) {
 	x := extent{chunk.Offset, chunk.Length}
 	b, ok := o.Cached(x.offset, x.length)

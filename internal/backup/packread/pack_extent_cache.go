@@ -54,7 +54,6 @@ type cache struct {
 // entryOverhead is roughly what an entry takes beside its data.
 const entryOverhead = 512
 
-// find returns the entry for an extent, or nil.
 func (c *cache) find(o object, x extent) *entry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,10 +123,8 @@ func (c *cache) consume(o object, x extent, n, total block.Count) {
 	}
 }
 
-// dropExtent removes one extent.
 func (c *cache) dropExtent(o object, x extent) { c.consume(o, x, 0, 0) }
 
-// dropObject removes all extents of an object.
 func (c *cache) dropObject(o object) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,7 +133,6 @@ func (c *cache) dropObject(o object) {
 	}
 }
 
-// dropScope removes all extents of a scope.
 func (c *cache) dropScope(s *Scope) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -20,8 +20,7 @@ import (
 
 const (
 	// batchSize is how many objects are removed each time the cluster has confirmed the deletion.
-	batchSize = 1000
-	// deleteConcurrency bounds concurrent requests.
+	batchSize         = 1000
 	deleteConcurrency = 16
 )
 
@@ -54,7 +53,7 @@ func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion
 	if err != nil {
 		return 0, err
 	}
-	// A full store cannot take the record, and deleting is what makes room.
+	// Record the deletion in the store first. Go on if the store is full, since deleting makes room.
 	if r.Published < r.Revision {
 		if err := env.Publish(ctx); err != nil && !errors.Is(err, block.NoSpace) {
 			return 0, err
