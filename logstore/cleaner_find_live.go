@@ -98,7 +98,7 @@ func newSurvey() *survey {
 	return &survey{segments: map[*Segment]bool{}, configs: map[*Segment]bool{}}
 }
 
-// skipUndecodable returns the page where f continues after the undecodable range that starts at at.
+// skipUndecodable returns the page where f continues after an undecodable range, given its first page.
 func (s *Store) skipUndecodable(f *logFile, rd *frameReader, at format.PageNo) (next format.PageNo, ok bool, err error) {
 	if next = f.gapAt(at); next != at {
 		return next, true, nil

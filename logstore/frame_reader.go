@@ -38,7 +38,7 @@ func newFrameReader(f *logFile, reader vfs.File, size format.PageNo) *frameReade
 
 func (rd *frameReader) close() { rd.buf.Release() }
 
-// window returns n pages starting at at, or fewer if the file ends first.
+// window returns n pages from the given one on, or fewer if the file ends first.
 func (rd *frameReader) window(at format.PageNo, n int) ([]byte, error) {
 	n = min(n, int(rd.size)-int(at))
 	if n <= 0 {
@@ -82,7 +82,7 @@ func (rd *frameReader) decode(at format.PageNo) (format.FrameState, error) {
 	return st, nil
 }
 
-// findNext finds the first valid frame after page at whose batch number is above after.
+// findNext finds the first valid frame past the given page that has a higher batch number than given.
 func (rd *frameReader) findNext(at format.PageNo, after format.BatchSeq) (format.PageNo, bool, error) {
 	rd.long = false
 	id := rd.file.id(0)
@@ -105,7 +105,7 @@ func (rd *frameReader) findNext(at format.PageNo, after format.BatchSeq) (format
 	return 0, false, nil
 }
 
-// payload calls fn for each of n pages starting at at, until fn returns false.
+// payload calls fn for each of n pages from the given one on, until fn returns false.
 func (rd *frameReader) payload(at format.PageNo, n int, fn func(p []byte, i int) bool) error {
 	for i := range n {
 		p, err := rd.window(at+format.PageNo(i), 1)

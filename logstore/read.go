@@ -153,7 +153,7 @@ func (g *Segment) planReadLocked(files *fileTable, at block.LSN, first block.Ind
 	return g.resolveLocked(files, at, first, n, dst)
 }
 
-// resolveLocked plans a read of whatever the index holds as of at.
+// resolveLocked plans a read of whatever the index holds as of the given LSN.
 func (g *Segment) resolveLocked(files *fileTable, at block.LSN, first block.Index, n block.Count, dst *ReadResult) (err error) {
 	g.mu.index.Resolve(at, first, n, func(b block.Index, f index.Found) bool {
 		kind := f.At.Kind()
@@ -215,7 +215,7 @@ func (g *Segment) readableLocked(at block.LSN, first block.Index, n block.Count)
 	return g.checkLSNLocked(at)
 }
 
-// checkLSNLocked returns an error if the segment cannot serve a read as of at.
+// checkLSNLocked returns an error if the segment cannot serve a read as of the given LSN.
 func (g *Segment) checkLSNLocked(at block.LSN) error {
 	err := g.mu.index.Hydration.Readable(at)
 	if err == nil {

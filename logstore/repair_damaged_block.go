@@ -174,7 +174,7 @@ type version struct {
 	copied block.LSN
 }
 
-// versionLocked looks up block b as of at, without reading the disk.
+// versionLocked looks up block b as of the given LSN, without reading the disk.
 func (g *Segment) versionLocked(at block.LSN, b block.Index) (v version) {
 	x := &g.mu.index
 	x.Resolve(at, b, 1, func(_ block.Index, f index.Found) bool {

@@ -67,7 +67,7 @@ func (c *VolumeCalls) DropOrigin(ctx context.Context, volume, child block.Volume
 	return err
 }
 
-// ForgetMoments forbids new snapshots of restore points older than before, and returns the existing
+// ForgetMoments forbids new snapshots of restore points before the given time, and returns the existing
 // snapshots. The volume's gateway can then compact the backup, knowing which old restore points it
 // must keep. Error kind: Fenced.
 func (c *GatewayCalls) ForgetMoments(ctx context.Context, volume block.VolumeID, epoch block.VolumeEpoch, before time.Time) ([]Snapshot, error) {

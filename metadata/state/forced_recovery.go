@@ -25,7 +25,7 @@ const epochsSkipped = 4096
 
 // BeginAnew prepares the state for restarting the metadata service after its other Raft members are
 // lost. It removes all members, closes all volumes, raises their epochs above any that were issued,
-// and sets the applied index to at.
+// and sets the applied index to the given one.
 //
 // A member must hear from half of the active storage nodes before it leads (D8). If more than half
 // are in lost, BeginAnew therefore marks those as draining. Otherwise it leaves them active,

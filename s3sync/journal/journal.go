@@ -188,7 +188,7 @@ func (j *Journal) Take(g block.PGIndex, after, upTo block.LSN, changes []Change)
 
 // Read adds blocks that were read from a group as of LSN at, bypassing the records that wrote them.
 // These blocks are newer than the rest of the group's backup, so the backup is consistent again
-// only once it has all changes up to at.
+// only once it has all changes up to the given LSN.
 func (j *Journal) Read(g block.PGIndex, at block.LSN, changes []Change) {
 	x := j.groups[g]
 	x.consistentAt = max(x.consistentAt, at)

@@ -80,8 +80,8 @@ type merge struct {
 	// bottom is set if the inputs hold the volume's oldest data. Zeroed blocks then need no entry
 	// unless they overwrite data, as with tombstones in an LSM tree's bottom level.
 	bottom bool
-	// shadowed is set if the last input is only read, not compacted (see input.shadow). next is
-	// then the time of that input's first complete restore point.
+	// shadowed is set if the last input is not merged, but only read to learn which older blocks it
+	// overwrites. The field next then holds the time of its first complete restore point.
 	shadowed bool
 	next     time.Time
 }

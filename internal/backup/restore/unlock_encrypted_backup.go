@@ -23,8 +23,8 @@ func (u Unlocker) stored(ctx context.Context, id block.VolumeID, name string, wr
 	return u(ctx, &metadata.Volume{ID: id, Name: name, Keys: k})
 }
 
-// WithOrigins returns an Unlock for v, whose data keys are data, and for the volumes that v was
-// restored from, whose keys v stores (K19).
+// WithOrigins returns an Unlock that decrypts v's backup with the given data keys. It also decrypts
+// the backups of the volumes that v was restored from, because v stores their keys too (K19).
 func (u Unlocker) WithOrigins(v *metadata.Volume, data []block.DataKey) view.Unlock {
 	known, bad := holder.Origin(v, data)
 	if bad == nil {

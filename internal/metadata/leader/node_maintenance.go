@@ -95,7 +95,7 @@ func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost m
 // period, a pause or a volume in the trash is waiting to expire.
 const TickEvery = time.Minute
 
-// advanceTime commits the time elapsed to Raft, once TickEvery has passed after since, so that
+// advanceTime commits the time elapsed to Raft, once TickEvery has passed since the given time, so that
 // maintenance, pauses and the trash can expire (H23). It returns since for the next call.
 func (ld *Leader) advanceTime(ctx context.Context, since time.Time) time.Time {
 	runs, now := false, time.Now()

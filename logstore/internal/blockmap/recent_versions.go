@@ -51,7 +51,7 @@ func (r *Recent) Memory() block.ByteCount {
 	return block.ByteCount(cap(r.nodes)*nodeSize + cap(r.heads.groups)*groupSize + cap(r.wide)*wideSize)
 }
 
-// Find returns the newest version of b at or below at, or nil. The pointer is valid until the next
+// Find returns the newest version of b up to the given LSN, or nil. The pointer is valid until the next
 // change.
 func (r *Recent) Find(b block.Index, at block.LSN) *Version { return r.below(r.heads.get(b), at) }
 
