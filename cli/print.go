@@ -60,7 +60,7 @@ type doneJSON struct {
 	Done    bool   `json:"done"`
 }
 
-// printDone prints doneJSON after a successful command, if that is the command's declared output.
+// printDone prints a JSON success message (doneJSON) after a command that has no other result.
 func printDone(c *cli.Context) error {
 	command := strings.TrimSpace(commandPath(c))
 	if !slices.ContainsFunc(jsonOutputs()[command], func(o jsonOutput) bool { _, done := o.value.(doneJSON); return done }) {

@@ -132,9 +132,9 @@ func resolveForDelete(ctx context.Context, m *metadata.Client, name string, perm
 		name, v.ID, deleted.ID)
 }
 
-// describeFullNodes returns a message about nodes that are so full that the cluster may purge
-// deleted volumes early to free space (H24). It returns "" if new protection groups with quorum q
-// fit elsewhere and no disk is nearly full, or if that cannot be determined.
+// describeFullNodes returns a warning that nodes are so full that the cluster may empty the trash
+// early to free space (H24). It returns "" if no disk is nearly full and a new protection group
+// with quorum q still fits, or if that cannot be determined.
 func describeFullNodes(ctx context.Context, m *metadata.Client, q metadata.Quorum) string {
 	settings, err := m.Settings(ctx)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/sextantdisk/sextant/logstore/reclaim"
 )
 
-// coldBatch limits the payload of one write by the cleaner, so that a client's flush does not wait
-// long behind it. With one record per block, the batch's header then fits in two pages.
+// coldBatch limits the payload of one write by the garbage collector, so that a client's flush does
+// not wait long behind it. Even with one record per block, the batch's header fits in two pages.
 const coldBatch = coldBatchBlocks * format.PageSize
 
 const (
@@ -36,10 +36,10 @@ func coldBlocks(h *format.FileHeader) int {
 	return int(n)
 }
 
-// coldLog is a store's second log, with its own files, batch numbers and flushes. The cleaner owns
-// it, and moves live blocks there (RELOC records) to keep them apart from shorter-lived client
-// writes. It also holds copies of ZERO, TRIM and EPOCH_OPEN records from cleaned files, which only
-// an index rebuild without a checkpoint needs.
+// coldLog is a store's second log, with its own files, batch numbers and flushes. The cleaner (the
+// garbage collector) owns it, and moves live blocks there (RELOC records) to keep them apart from
+// shorter-lived client writes. It also holds copies of the ZERO, TRIM and EPOCH_OPEN records of
+// reclaimed files, which are needed only to rebuild the index without a checkpoint.
 type coldLog struct {
 	store *Store
 	head  head
@@ -49,13 +49,14 @@ type coldLog struct {
 	// moving is how many times the cleaner has moved the blocks that it is moving now, including this
 	// time. The next output file is meant for blocks with that count.
 	moving reclaim.Moves
-	// needsSyncMark is set until a SYNCMARK record follows the last write, to prove it was durable.
+	// needsSyncMark is set until an empty SYNCMARK record follows the last write. That record proves
+	// to a replay that the write was durable.
 	needsSyncMark bool
 }
 
-// flush makes the cold batch durable and applies it. On an error it discards the batch, because
-// the caller starts over, and the buffers that the batch refers to may have been reused by then.
-// Error kinds: NoSpace, Unavailable.
+// flush writes the batch of moved blocks durably, and points the indexes at them. On an error it
+// discards the batch, because the caller starts over, and may by then have reused the batch's
+// buffers. Error kinds: NoSpace, Unavailable.
 func (c *coldLog) flush() error {
 	b, h := &c.batch, &c.head
 	defer b.reset()
@@ -173,8 +174,8 @@ func (c *coldLog) add(it item) error {
 	return nil
 }
 
-// openFileMoves returns how often the blocks in the cold log's current file have been moved. It
-// returns 0 if that file is nearly full or there is none.
+// openFileMoves returns how many times garbage collection has moved the blocks in its current
+// output file. It returns 0 if that file is nearly full or there is none.
 func (c *coldLog) openFileMoves() reclaim.Moves {
 	if c.head.file == nil || c.head.room() < c.head.file.header.Pages/16 {
 		return 0

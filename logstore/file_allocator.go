@@ -105,14 +105,12 @@ func (a *allocator) withFile(name string, mode vfs.Mode, fn func(w vfs.File) err
 	return err
 }
 
-// account adds the size of a file that Open has found to the space in use.
 func (a *allocator) account(size block.ByteCount) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.planned += size
 }
 
-// unaccount undoes account.
 func (a *allocator) unaccount(size block.ByteCount) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -133,8 +131,8 @@ type head struct {
 	writer   vfs.File
 	next     format.PageNo // where the next batch goes
 	lastPage format.PageNo // where the last batch of this file starts, or 0
-	// reserved is set if the file is one of the last free files, which clients may not use. Client
-	// records are then refused until other files are free again.
+	// reserved is set if the file came from the space reserve, the last few free files. Client records
+	// are then refused until other files are free again.
 	reserved bool
 	footer   footerBuilder // batch headers, for the footer
 }
@@ -155,7 +153,7 @@ func (h *head) room() format.PageNo {
 // plain reports whether the file's format has no room for the nonces and tags of encrypted blocks.
 func (h *head) plain() bool { return h.file != nil && !h.file.header.Seals() }
 
-// position returns the head's position in the log, given the number of its last batch.
+// position returns where the log ends, given the number of its last batch.
 func (h *head) position(last format.BatchSeq) ckpt.Position {
 	return ckpt.Position{File: h.file.header.Seq, Page: h.next, LastPage: h.lastPage, Batch: last}
 }
@@ -223,7 +221,6 @@ func (a *allocator) noteFileSeq(seq format.FileSeq) {
 	a.mu.lastSeq = max(a.mu.lastSeq, seq)
 }
 
-// newest returns the highest number that any file has had.
 func (a *allocator) newest() format.FileSeq {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -310,7 +307,8 @@ func (a *allocator) reserve() (newFile, error) {
 	return newFile{name: format.FileName(format.NewPrefix, a.mu.nextNew), source: fromScratch, pages: format.PageNo(a.fileSize / format.PageSize)}, nil
 }
 
-// discard undoes reserve, and removes the file. If that fails, the next Open removes it.
+// discard removes an unused new file, and releases the capacity that was reserved for it. If the
+// removal fails, the next Open repeats it.
 func (a *allocator) discard(b newFile) {
 	a.unaccount(a.fileSize)
 	_ = a.fs.Remove(path.Join(a.dir, b.name))
@@ -494,8 +492,8 @@ func (a *allocator) recycle(files ...*logFile) error {
 	return nil
 }
 
-// rename gives a log file a spare's name and returns it, or removes the file and returns "". On a
-// full disk, the directory may have no room for the new name.
+// rename keeps an unneeded log file for reuse, and returns its new name. If the file is not wanted,
+// or a full disk has no room for the new name, it removes the file and returns "".
 func (a *allocator) rename(name string, size block.ByteCount) (spare string, err error) {
 	a.mu.Lock()
 	keep := size == a.fileSize && len(a.mu.spares)+a.mu.making < a.maxSpares && (a.capacity == 0 || a.mu.planned <= a.capacity)

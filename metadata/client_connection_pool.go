@@ -163,8 +163,8 @@ func (p *pool) markWorking(to route) {
 	}
 }
 
-// unreachable records that a route has no connection. Direct and relayed attempts alternate until
-// one works.
+// unreachable records that no connection could be made on a route. The client then alternates
+// between calling the member directly and through another member, until one way works.
 func (p *pool) unreachable(to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -35,7 +35,6 @@ func decodeAll[P, T any](convert func(*decoder, P) T, ps []P) ([]T, error) {
 	return nil, d.err
 }
 
-// check records err, unless there was an earlier error.
 func (d *decoder) check(err error) { d.err = cmp.Or(d.err, err) }
 
 // require records an error unless ok is set.

@@ -95,7 +95,7 @@ type Listing struct {
 	Copies  []ListedCopy
 }
 
-// ListedCopy is one segment in a Listing.
+// ListedCopy is one segment as its daemon reports it to a metadata service that has lost its state.
 type ListedCopy struct {
 	SegmentRef
 	Membership block.MembershipEpoch // the highest that the segment has received from a gateway

@@ -223,7 +223,6 @@ func (s *Server) oldestHandshakeLocked() *conn {
 	return oldest
 }
 
-// phase is the stage that a connection has reached.
 type phase uint8
 
 const (
@@ -255,7 +254,6 @@ func (s *Server) setPhase(c *conn, p phase) {
 	s.mu.Unlock()
 }
 
-// serve runs c until it ends, and then unregisters it.
 func (s *Server) serve(c *conn) {
 	defer s.wg.Done()
 	c.run()

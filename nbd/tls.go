@@ -15,7 +15,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/tlsconn"
 )
 
-// tlsRequiredMessage is the error message for a client that does not use TLS.
 const tlsRequiredMessage = "this gateway requires TLS: use nbds://, or nbd-client with -certfile, -keyfile and -cacertfile"
 
 // lacksTLS reports whether the client must start TLS and has not yet done so. Unix sockets are

@@ -91,7 +91,6 @@ const (
 //	16  4  length of the data
 //	20  …  data
 
-// appendOptionReply appends a reply with its data.
 func appendOptionReply(p []byte, opt option, typ replyType, data []byte) []byte {
 	p = binary.BigEndian.AppendUint64(p, protocol.NEGOTIATION_MAGIC_REPLY)
 	p = binary.BigEndian.AppendUint32(p, uint32(opt))

@@ -172,7 +172,8 @@ func (d *disk) stats() logstore.Stats {
 	return d.store.Stats()
 }
 
-// lostRecords reports whether the log has lost records, and so perhaps all trace of a segment.
+// lostRecords reports whether damage has destroyed records in the log. A whole segment may then
+// have vanished without a trace.
 func (d *disk) lostRecords() bool {
 	return slices.ContainsFunc(d.store.Damage(), func(found logstore.Damage) bool {
 		return found.Kind != logstore.DamagePayload && found.Kind != logstore.DamageUnreadable && found.Kind != logstore.DamageHeader

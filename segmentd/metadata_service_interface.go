@@ -13,9 +13,9 @@ import (
 
 // Registry is the daemon's interface to the metadata service.
 type Registry interface {
-	// Register announces this run of the daemon and returns the cluster id. Error kinds:
-	// Unavailable (retry), Stale (the error is an *Older, which says what to do). Any other error
-	// stops the daemon.
+	// Register announces that the daemon has started, and returns the cluster id. Error kinds:
+	// Unavailable (retry), Stale (the data directory is out of date; the error is an *Older, which
+	// says what to do). Any other error stops the daemon.
 	Register(ctx context.Context, r Registration) (block.ClusterID, error)
 	// Heartbeat reports that the daemon is alive, and returns orders. Error kinds: NotFound
 	// (register again), Mismatch (another process is running under this id; exit).
@@ -31,9 +31,9 @@ type Registry interface {
 	// Card returns the copy of a group's metadata that its segments store, for disaster recovery.
 	// Error kinds: NotFound, Unavailable.
 	Card(ctx context.Context, v block.VolumeID, pg block.PGIndex) (segment.Card, error)
-	// Whole returns card, a segment's copy of its volume's metadata, with a flag set that says that
-	// the volume no longer reads from the backup that it was created from. marked reports whether the
-	// flag was already set. An invalid card yields an empty one.
+	// Whole marks card, a segment's copy of its volume's metadata, to say that the volume no longer
+	// reads from the backup that it was restored from. It returns the new card, and whether the old
+	// one was already marked. An invalid card yields an empty one.
 	Whole(card segment.Card) (whole segment.Card, marked bool)
 	// Peers returns the copies of a group, including this daemon's own. Error kinds: NotFound,
 	// Unavailable.
@@ -43,7 +43,7 @@ type Registry interface {
 	PeersWithin(ctx context.Context, v block.VolumeID, first, last block.PGIndex) (groups map[block.PGIndex][]wireclient.Peer, upTo block.PGIndex, err error)
 }
 
-// Placement is the metadata service's reply about a segment that may be created.
+// Placement is the metadata service's reply when it lets this daemon create a segment.
 type Placement struct {
 	// Doubtful is set if the segment was assigned to this disk before the directory was rolled
 	// back. The segment may then have existed here and been lost in the rollback.
@@ -186,8 +186,8 @@ type Orders struct {
 	RepairRate block.ByteCount
 	// TellUses asks the daemon for the usage of all volumes, which the metadata service lacks.
 	TellUses bool
-	// Seek lists the volumes that have fewer copies on this disk than were assigned to it. The
-	// daemon should report which copies are missing.
+	// Seek lists the volumes for which this daemon has reported fewer copies than were assigned to its
+	// disk. The daemon should report which copies are missing.
 	Seek []block.VolumeID
 	// Ask lists daemons whose heartbeats have stopped. This daemon reports whether it reaches them.
 	Ask []wireclient.Peer
@@ -200,7 +200,7 @@ const (
 	callTimeout    = 5 * time.Second
 	// registerWarnEvery is the interval between warnings that the daemon cannot register.
 	registerWarnEvery = 10 * time.Second
-	// shutdownReportTimeout limits the call that tells the metadata service of a clean shutdown. If
-	// the call fails, the service makes the daemon's next start wait 3 s.
+	// shutdownReportTimeout limits the call that tells the metadata service of a clean shutdown. If it
+	// fails, the service delays the daemon's next start by 3 s, in case the old process still runs.
 	shutdownReportTimeout = 500 * time.Millisecond
 )

@@ -49,7 +49,6 @@ const (
 	negligibleLoad = 64 * block.KiB
 )
 
-// traffic is a class of traffic between daemons.
 type traffic uint8
 
 const (

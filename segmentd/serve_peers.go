@@ -141,7 +141,6 @@ var wireTypes = map[logstore.RecordType]wire.RecordType{
 	logstore.TypeEpochOpen: wire.RecordOpen,
 }
 
-// errPageFull ends a scan when the frame is full.
 var errPageFull = errors.New("page full")
 
 // handleFetch sends a peer one frame of records from the gap-free part of this segment's log (R20).
@@ -170,7 +169,6 @@ func (c *conn) handleFetch(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// page is a frame's worth of records.
 type page struct {
 	recs []wire.Record
 	buf  *slab.Buffer

@@ -159,8 +159,8 @@ func (h *Handle) clearLocal(off block.Offset, n block.ByteCount, typ wire.Record
 	o.pieceDone(&h.b, nil)
 }
 
-// afterPlacing runs f, a zero or trim, on group i, after waiting for any creation of the group that
-// is in progress. If the group does not exist, it is already all zeroes and f is not called (B4).
+// afterPlacing runs f, which issues a zero or trim, on group i. If the group is being created, f
+// waits for that. If the group does not exist, it already reads as zeroes and f is not called (B4).
 func (h *Handle) afterPlacing(o *writeOp, i block.PGIndex, f func(b *outbox, g *group)) {
 	o.left.Add(1)
 	late := o.afterPlacement(f)

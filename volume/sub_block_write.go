@@ -10,8 +10,8 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// edit changes part of one block by read-modify-write (B1). Package rmw decides when it reads and
-// which changes wait for it.
+// edit is a write to part of one block, done by read-modify-write (B1). Package rmw decides when
+// the block is read, and which other writes wait for the edit.
 type edit struct {
 	rmw.Item
 	g       *group
@@ -83,11 +83,11 @@ func (g *group) startEditLocked(b *outbox, e *edit) {
 	e.waited = e.waited || e.image == nil // no image: its read has not started
 }
 
-// rmwOp is a read-modify-write: an operation that has to read before it can issue its records. It
-// is the Owner of an rmw.Item.
+// rmwOp is a read-modify-write: an operation that has to read a block before it can write. It is
+// stored in the Owner field of its queue entry, an rmw.Item.
 type rmwOp interface {
 	read() *readOp // returns the read without starting it
-	// resumeLocked issues the records, or fails the rmwOp with the error from its read.
+	// resumeLocked issues the write once the read has finished, or fails the operation if err is set.
 	resumeLocked(b *outbox, err error)
 	end(b *outbox, err error)
 }

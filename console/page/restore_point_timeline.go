@@ -204,8 +204,8 @@ func (k *view) restorePage(query url.Values) any {
 	return p
 }
 
-// find selects the second that the operator typed, or explains why it cannot. The page's script
-// sends the browser's time zone. Without the script, the page shows UTC, and zone is empty.
+// find selects the restore point for the time that the operator typed, or sets p.Error. zone is the
+// browser's time zone. It is empty if JavaScript is off, and the page then uses UTC.
 func (p *restorePage) find(k *view, past *Past, zone string) {
 	at, err := timeparse.ParseIn(p.Input, k.Told, zone)
 	switch {
@@ -227,7 +227,7 @@ func (p *restorePage) find(k *view, past *Past, zone string) {
 // maxClockSkew is how far in the future a time may be, to allow for clock skew.
 const maxClockSkew = time.Minute
 
-// reaches reports whether the backup goes back far enough to restore to the second at.
+// reaches reports whether the backup has a restore point in or before the given second.
 func (p *Past) reaches(at time.Time) bool {
 	return len(p.Moments) > 0 && p.Moments[0].Before(at.Truncate(time.Second).Add(time.Second))
 }
@@ -374,8 +374,8 @@ func (p restorePage) Back() string {
 	return fmt.Sprintf("sextant volume rollback %s@%s", p.Volume, rfc3339(p.Chosen))
 }
 
-// Remembered returns the volume whose restore points the page at the given URL shows, if there is
-// one.
+// Remembered returns the volume whose backup history is needed to render the console page at the
+// given URL. The boolean is false if the page needs none.
 func Remembered(known *Known, at *url.URL) (id block.VolumeID, about bool) {
 	if at.Path != "/restore" {
 		return id, false

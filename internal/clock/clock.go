@@ -36,7 +36,7 @@ func Real() Clock { return realClock{} }
 
 type realClock struct{}
 
-// sinceStart implements Elapsed for all real clocks.
+// sinceStart is the timer, shared by all real clocks, from which Clock.Elapsed is read.
 var sinceStart = sync.OnceValue(func() *elapsed { return newElapsed(machine{}) })
 
 func (realClock) Now() time.Time                         { return time.Now() }

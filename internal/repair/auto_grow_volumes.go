@@ -15,8 +15,7 @@ const (
 	GrowEvery = time.Minute
 	// A volume grows by growBy percent once growAt percent of it is used.
 	growAt, growBy = 80, 20
-	// minGrowth is the minimum growth step.
-	minGrowth = block.GiB
+	minGrowth      = block.GiB
 )
 
 // needsGrowth reports whether so much of a volume is used that it should grow.

@@ -12,9 +12,9 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// The copies in a zone that stays unusable are not rebuilt elsewhere. Groups in use drop the zone
-// from their quorum set, and add it back as soon as its copies can be used again (H28, L10). Groups
-// whose zone an operator has dropped are left alone.
+// When a whole zone fails, its copies are not rebuilt elsewhere. Instead, the groups of attached
+// volumes drop the zone from their quorum set, and add it back as soon as its copies are usable
+// (H28, L10). A zone that an operator has dropped is not added back automatically.
 
 // Reduce is the order for a group to drop a zone.
 type Reduce struct {
@@ -52,9 +52,9 @@ func zonesOf(nodes []metadata.Node) []block.Zone {
 	return slices.Compact(all)
 }
 
-// stayedUnusable reports whether every node of a zone has been unusable for the setting
-// zone-reduce-after. Missing heartbeats do not prove that (H7), so it returns false if a probe has
-// recently reached a node that is down. If all are down, a probe of one must also have failed.
+// stayedUnusable reports whether every node of a zone has been down or otherwise unusable for as
+// long as the setting zone-reduce-after says. Missing heartbeats do not prove that (H7), so no node
+// that is down may have answered a recent probe. If all are down, a probe must also have failed.
 func (r *round) stayedUnusable(zone block.Zone) bool {
 	proven, fresh := false, r.now-r.w.reportTTL()
 	for i := range r.nodes {
@@ -151,11 +151,11 @@ func (r *round) shouldRestore(v *Volume, pg *metadata.PGConfig) bool {
 	return true
 }
 
-// gossipRounds is how many periods of Times.Fresh a node that is back from an outage needs to find
-// out what its copies have missed. In each round a copy asks one of its five peers, and in the
-// worst case two are of no use: one is lost, and one is just back too. The copy needs four answers,
-// to learn first a newer epoch and then a log position (pull.Watch). That takes up to seven rounds,
-// and the rest is margin, because each round may wait for the lost node to time out.
+// gossipRounds is how many rounds, each lasting Times.Fresh, a node that is back from an outage
+// gets to learn what its copies have missed. In each round a copy asks one of its five peers. It
+// needs four answers, to learn first a newer epoch and then a log position (pull.Watch). If one
+// peer is lost and another is just back too, that takes up to seven rounds. The rest is margin,
+// because each round may wait for the lost node to time out.
 const gossipRounds = 12
 
 // maxReturning limits the copies on one node that rejoin their groups at a time, after their zone
@@ -163,7 +163,8 @@ const gossipRounds = 12
 // with a rejoining copy that lags cannot tolerate the failure of another node.
 const maxReturning = 8
 
-// countReturning counts a group's rejoining copies toward their nodes' maxReturning limit.
+// countReturning adds the group's copies that are rejoining after a zone outage to their nodes'
+// counts, which maxReturning limits.
 func (r *round) countReturning(pg *metadata.PGConfig) {
 	for i := range pg.Segments {
 		if !slices.Contains(pg.Sets[0], i) {

@@ -110,9 +110,9 @@ type bloat struct {
 	perCopy float64
 }
 
-// bloated returns the volumes whose copies on node n are larger than their average copy, the worst
-// first. Rebuilding such a copy in place frees space. It returns none if n would be too full for
-// new copies even after all have shrunk, because its daemon would refuse to create the replacement.
+// bloated returns the volumes whose copies on node n are larger than elsewhere, as after missed
+// TRIMs, the worst first. Rebuilding such a copy on the same node frees space. It returns none if n
+// would still be too full after all have shrunk, because its daemon would refuse the replacement.
 func (r *round) bloated(n *metadata.Node) (all []bloat) {
 	d, total := r.disks(), 0.0
 	for i := range r.volumes {

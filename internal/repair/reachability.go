@@ -58,7 +58,7 @@ func (w *Watch) updateReachability(now time.Duration, n *metadata.Node, m *nodeH
 	n.Unreachable = n.Up && m.unreachable(now, w.reportTTL()) && !mutant.On(mutant.PlaceOnUnreachable)
 }
 
-// planProbes decides which nodes the daemons and gateways probe until the next call of See.
+// planProbes decides which nodes the daemons and gateways try to connect to in this round.
 func (w *Watch) planProbes(now time.Duration, nodes []metadata.Node) {
 	w.suspects, w.due = nil, nil
 	fresh := w.times().Fresh
@@ -79,8 +79,8 @@ func (w *Watch) planProbes(now time.Duration, nodes []metadata.Node) {
 	}
 }
 
-// Ask returns the nodes that every prober should try: those that are unusable, and those that a prober has just
-// failed to reach (H7).
+// Ask returns the nodes that every daemon and gateway should try to connect to: those that are
+// unusable, and those that one of them has just failed to reach (H7).
 func (w *Watch) Ask() []block.NodeID {
 	if len(w.suspects) == 0 {
 		return nil
@@ -117,7 +117,7 @@ func (w *Watch) AskGateway(id metadata.GatewayID) []block.NodeID {
 	return ask
 }
 
-// probeBatches returns the number of batches that it takes to ask about all suspects.
+// probeBatches returns how many batches it takes to probe all nodes that may be unreachable.
 func (w *Watch) probeBatches() int {
 	return max(1, (len(w.suspects)+maxSuspectProbes-1)/maxSuspectProbes)
 }

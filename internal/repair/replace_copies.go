@@ -15,7 +15,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// maxCandidates limits the groups of equal urgency (see rank) that a round examines in detail.
+// maxCandidates limits the equally urgent groups that one round of repair planning examines in
+// detail.
 const maxCandidates = 128
 
 // rank orders groups by the urgency of a repair: first those that lack the most copies, then those
@@ -106,7 +107,7 @@ func (r *round) planReplacements() {
 	}
 }
 
-// candidates returns, for each rank, a sample of the groups that have a copy to move.
+// candidates returns, for each level of urgency, a sample of the groups that have a copy to move.
 func (r *round) candidates(marks state.Marks, rng *prng) map[rank]*sample {
 	ranks := make(map[rank]*sample)
 	for i := range r.volumes {
@@ -154,8 +155,8 @@ func (r *round) noteUnreported(v *Volume, marks state.Marks) {
 	}
 }
 
-// begin orders one copy of a group to leave its node, if that is safe and another node can take the
-// copy.
+// begin plans to move one copy of a group off its node, if that is safe and another node can take
+// it.
 func (r *round) begin(c candidate, leaves func(block.NodeID) bool, rng *prng) {
 	pg, ok := r.changeable(c.v, c.pg)
 	if !ok || !r.mayChange(c.v) || r.anyBusy(&pg) {
@@ -174,8 +175,8 @@ func (r *round) begin(c candidate, leaves func(block.NodeID) bool, rng *prng) {
 	}
 }
 
-// replace orders the copy at index at to leave its node, and reports whether it did. If not, it
-// records the reason.
+// replace plans to move the copy pg.Segments[at] to another node, and reports whether it did. If
+// not, it records the reason.
 func (r *round) replace(v *Volume, pg *metadata.PGConfig, at int, lacking uint32, rng *prng) bool {
 	leaving := pg.Segments[at]
 	if stops := r.memberInMaintenance(pg, leaving.Node); stops != "" && r.draining(r.byID[leaving.Node]) {

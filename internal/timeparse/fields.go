@@ -140,7 +140,6 @@ func abbreviates(word, name string) bool {
 	return len(word) >= 3 && strings.HasPrefix(strings.ToLower(name), word)
 }
 
-// number converts a short string of digits. The empty string is 0.
 func number(digits string) int {
 	n, _ := strconv.Atoi(digits)
 	return n

@@ -19,7 +19,6 @@ type osFile struct {
 	direct bool
 }
 
-// zeroStep is the size of each write in writeZeroes.
 const zeroStep = 1 * block.MiB
 
 func (f *osFile) Direct() bool { return f.direct }

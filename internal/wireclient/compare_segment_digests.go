@@ -14,7 +14,7 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// Copy is the state that one copy of a group reports (invariant I4).
+// Copy is what one copy of a group reports, so that the copies can be compared (invariant I4).
 type Copy struct {
 	Peer
 	// Err is the error from querying the copy, or nil.

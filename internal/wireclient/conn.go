@@ -239,12 +239,13 @@ func (p *Conn) Place() wire.Place {
 }
 
 // Quote makes later requests carry the peer's membership epoch, if it is higher than the local
-// segment's, so that the peer does not refuse them. The local epoch lags while the segment is
-// dropped from its group (R29), or until a gateway announces a change. This is safe because a fetch
-// commits nothing: it needs only both segments to have accepted one volume epoch (R20).
+// segment's, so that the peer does not refuse them. The local epoch lags while the segment's zone
+// is out of the quorum set (R29), or until a gateway announces a change. This is safe because
+// fetching records commits nothing, and requires only that both segments have the same volume epoch
+// (R20).
 func (p *Conn) Quote(s *wire.Stand) { p.Ident.Member = max(p.Ident.Member, s.Member) }
 
-// Stands receives the reply to a STANDING request for n segments.
+// Stands receives the log positions of n segments, which are the reply to a STANDING request.
 func (p *Conn) Stands(n int) ([]wire.Stand, error) {
 	meta, err := p.receiveMeta(wire.TypeStandings)
 	if err != nil {
@@ -260,9 +261,9 @@ func (p *Conn) Stands(n int) ([]wire.Stand, error) {
 	return m.Stands, nil
 }
 
-// Version reads the version of block b that was current from since up to at (see wire.Read), and
-// verifies the checksum that came with it. seal is zero if the block is not encrypted. Error kinds:
-// those of the refusal, NotFound (the peer does not have that version), Version (the peer is too
+// Version reads the contents that block b had throughout the LSN range [since, at] (see wire.Read),
+// and verifies their checksum. seal is zero if the block is not encrypted. Error kinds: any that
+// the peer replies with, NotFound (the peer does not have that version), Version (the peer is too
 // old to identify versions), Corrupt, Invalid.
 func (p *Conn) Version(b block.Index, since, at block.LSN) (payload []byte, seal block.CipherMeta, err error) {
 	if p.level < wire.VersionsLevel {
@@ -271,9 +272,9 @@ func (p *Conn) Version(b block.Index, since, at block.LSN) (payload []byte, seal
 	return p.read(wire.Read{Identity: p.Ident, Since: since, At: at, Block: b, Count: 1, Mending: true})
 }
 
-// Block reads one block as of an LSN. Error kinds: those of Version.
+// Block reads one block as of an LSN. Error kinds: those of Conn.Version.
 //
-// Deprecated: an older peer answers with any version of the block. Use Version.
+// Deprecated: an older peer answers with any version of the block. Use Conn.Version.
 func (p *Conn) Block(at block.LSN, b block.Index) (payload []byte, seal block.CipherMeta, err error) {
 	return p.read(wire.Read{Identity: p.Ident, At: at, Block: b, Count: 1, Mending: true})
 }

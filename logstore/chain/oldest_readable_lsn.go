@@ -56,7 +56,7 @@ func (c *Chain[T]) trim() {
 	c.path, c.start = c.path[:n], 0
 }
 
-// dropBranches discards the annulled records that do not have l among their predecessors.
+// dropBranches discards the records on abandoned forks of the log that branch off below LSN l.
 func (c *Chain[T]) dropBranches(l block.LSN, ev Events[T]) {
 	if len(c.branches) == 0 {
 		return
@@ -74,8 +74,8 @@ func (c *Chain[T]) dropBranches(l block.LSN, ev Events[T]) {
 	}
 }
 
-// descends determines whether the record at LSN at, which is on an abandoned fork, branches off
-// c.Path at or above l. It stores the answer in known, for that record and its fork predecessors.
+// descends determines whether the record with the given LSN is on a fork that leaves the main chain
+// at or above l. It caches the answer in known, for that record and the fork's earlier records.
 func (c *Chain[T]) descends(at, l block.LSN, known map[block.LSN]bool) {
 	var way []block.LSN
 	var verdict bool
@@ -189,7 +189,8 @@ func (c *Chain[T]) Jump(l block.LSN, ev Events[T]) bool {
 	return true
 }
 
-// unlinkAll calls ev.Leave for each visible record, newest first, and returns all records of c.
+// unlinkAll calls ev.Leave for each record that reads can see (c.Path), newest first. It returns
+// all records of c, including those that are pending or on abandoned forks.
 func (c *Chain[T]) unlinkAll(ev Events[T]) []Entry[T] {
 	path := c.Path()
 	for i := len(path) - 1; i >= 0; i-- {

@@ -7,7 +7,6 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// manifestMagic begins a manifest.
 const manifestMagic = "SXTCKP\r\n"
 
 // Version is the checkpoint format version, which each manifest records. A store refuses a higher
@@ -211,7 +210,7 @@ func (m *Manifest) Highest() format.FileSeq {
 	return top
 }
 
-// Behind reports whether the whole log file with header h precedes the checkpoint position p.
+// Behind reports whether the log file with header h lies entirely before the checkpoint position p.
 func (p *Positions) Behind(h *format.FileHeader) bool {
 	if h.Kind == format.Cold {
 		return h.Seq < p.Cold.File

@@ -144,7 +144,7 @@ func ParseName(prefix, name string) (uint32, bool) {
 	return uint32(n), err == nil && fmt.Sprintf("%08x", n) == digits
 }
 
-// RunKind says what a run of blocks contains.
+// RunKind says whether a range of consecutive blocks holds data, zeroes or a hole.
 type RunKind uint8
 
 // The kinds of runs of blocks. RunZero and RunHole both read as zeroes. For a range that never held

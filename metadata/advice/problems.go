@@ -100,7 +100,7 @@ func harmless(p metadata.Problem) metadata.Problem {
 	return p
 }
 
-// planned marks harmless work that the operator has requested.
+// planned marks a problem as harmless, and as the result of work that the operator has requested.
 func planned(p metadata.Problem) metadata.Problem {
 	p.Planned, p.Aside = true, true
 	return p

@@ -47,7 +47,7 @@ func replaceZone(st metadata.Status, zone block.Zone, ids []block.NodeID) string
 	return do
 }
 
-// maintenanceAdvice returns the advice to put a node in maintenance, if its groups can do without it (H8).
+// maintenanceAdvice suggests maintenance mode for node n, or returns "" if that is not safe (H8).
 func maintenanceAdvice(st metadata.Status, n metadata.Node) string {
 	short := func(v metadata.VolumeStatus) bool { return v.Standing != nil && v.Standing.Reserve < 0 }
 	if st.Needed[n.ID] || slices.ContainsFunc(st.Volumes, short) || slices.ContainsFunc(st.Nodes, inMaintenance) {

@@ -19,8 +19,9 @@ type loss struct {
 	unavailable, writesBlocked, noSpace, degraded int
 }
 
-// losses counts a volume's degraded groups, with one entry per quorum size. The first is for groups
-// that use all their copies. The others are for groups that have dropped a failed zone (R29).
+// losses counts a volume's degraded groups. The first entry is for groups with the normal quorum.
+// Each other entry is for a smaller quorum, which groups use while they exclude a failed zone
+// (R29).
 func losses(vs metadata.VolumeStatus) []loss {
 	configured := vs.Volume.Quorum
 	quorum := make(map[block.PGIndex]metadata.Quorum)

@@ -139,8 +139,8 @@ func (z zone) sort() {
 	slices.SortFunc(z.nodes, func(a, b candidate) int { return cmp.Or(a.cost.compare(b.cost), cmp.Compare(a.id, b.id)) })
 }
 
-// noteShared marks the nodes that share a machine with an earlier one, and reports whether there
-// are any.
+// noteShared marks each node that is on the same machine as a node before it in z.nodes, and
+// reports whether there are any.
 func (z zone) noteShared() (some bool) {
 	taken := make(map[machine]bool, len(z.nodes))
 	for i, c := range z.nodes {
@@ -178,7 +178,7 @@ func load(n metadata.Node, mean float64) float64 {
 	return sum
 }
 
-// slowLoad exceeds the load of any disk.
+// slowLoad is added to the load of a slow disk, so that placement prefers any other disk.
 const slowLoad = 1e6
 
 // meanSegment returns the average size of a segment on the nodes that can take new segments. The

@@ -155,7 +155,7 @@ func (s *State) setGateways(c *pb.SetGateways) error {
 	return nil
 }
 
-// ListGateways returns the command that replaces the list of gateways with all. It returns nil if
+// ListGateways returns the Raft command that stores the given list of gateways. It returns nil if
 // the list would not change, or the cluster version is below GatewaysLevel.
 func (s *State) ListGateways(all []metadata.Gateway) *pb.Command {
 	same := func(a, b metadata.Gateway) bool { return a.ID == b.ID && a.Address == b.Address }
@@ -176,12 +176,12 @@ func gatewayRecords(all []metadata.Gateway) *pb.SetGateways {
 // does not advance while no timeout is pending, and a change of leader loses the seconds that were
 // not yet added. So a timeout may expire late, but never early.
 
-// maxTick limits the seconds in one Tick command. Every timeout is lengthened by this much, because
-// the next tick may include seconds that passed before the timeout started.
+// maxTick limits the seconds by which one Tick command advances the replicated clock. Every timeout
+// is lengthened by this much, because the next Tick may include seconds from before it started.
 const maxTick = 120
 
-// end returns the deadline, in committed time, of a timeout that starts now and lasts the given
-// seconds.
+// end returns when, on the replicated clock, a timeout of the given seconds that starts now
+// expires.
 func (cl *cluster) end(seconds uint32) uint64 { return cl.seconds + uint64(seconds) + maxTick }
 
 // left returns the time remaining until the given committed time.

@@ -53,7 +53,7 @@ func (vs *volumes) deleteVolume(c *pb.DeleteVolume, version uint32) error {
 }
 
 // volumeForWriter looks up the volume that a gateway's command names. It refuses a deleted volume,
-// unless that is in the trash and was last opened by a repair worker, which may continue.
+// except one in the trash that a repair worker opened last, so that the repair can continue.
 func (vs *volumes) volumeForWriter(raw []byte) (*Volume, error) {
 	v, err := vs.keptVolume(raw)
 	if err == nil && v.trashed > 0 && !v.keeper {

@@ -60,7 +60,7 @@ func merge(changes []Change, m pack.MomentNumber) []pack.Version {
 	return out
 }
 
-// part returns the version that c gives to the blocks in [from, to).
+// part returns the contents that c writes to the blocks in [from, to), as of restore point m.
 func (c *Change) part(from, to block.Index, m pack.MomentNumber) pack.Version {
 	v := pack.Version{Run: pack.Run{Block: from, Count: block.Count(to - from), Moment: m, Kind: c.Kind}}
 	if c.Kind == pack.Data {

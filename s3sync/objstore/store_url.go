@@ -12,8 +12,8 @@ import (
 
 // Address is the parsed form of a store address, as a user writes it.
 type Address struct {
-	// Folder is set for a directory on this machine. With Spare, the store uses only spare disk
-	// space. All other fields describe a bucket.
+	// Folder is set if the store is a local directory. Spare limits such a store to a fraction of its
+	// disk's free space. All other fields describe an S3 bucket.
 	Folder string
 	Spare  bool
 	Bucket string

@@ -28,16 +28,16 @@ type Plan struct {
 	// Every is how long data waits before it is stored in a pack. 0 means DefaultEvery.
 	Every time.Duration
 	Keep  retention.Policy // retention of restore points; zero means retention.DefaultPolicy
-	// Waits limits the uploaded data that awaits compaction, for small stores. 0 means 1 GiB.
+	// Waits limits the uploaded bytes that await compaction; a small store lowers it. 0 means 1 GiB.
 	Waits block.ByteCount
-	// Spare is set if the store uses only spare disk space. If that runs out, the backup stops, and
-	// no operator action is needed.
+	// Spare is set if the store is a local directory that may use only a fraction of its disk's free
+	// space. If that runs out, the backup stops, and no operator action is needed.
 	Spare bool
 }
 
 // Config configures an Archive.
 type Config struct {
-	// Plan returns the current plan. While it fails, the previous plan stays in effect.
+	// Plan returns the backup settings. While it fails, the previous settings stay in effect.
 	Plan   func() (Plan, error)
 	Clock  clock.Clock
 	Logger *slog.Logger
@@ -50,10 +50,11 @@ const (
 	DefaultEvery = 5 * time.Second
 	// pointInterval is how often a restore point is taken while writes are being committed.
 	pointInterval = time.Second
-	// busyInterval replaces pointInterval after a restore point has filled a pack, and then doubles. A
-	// group keeps only 64 MiB of records in memory, which a fast client writes in under a second.
+	// busyInterval is the time to the next restore point after one with a whole pack of new data. It
+	// then doubles back to pointInterval. It is short because a group keeps only 64 MiB of records in
+	// memory for the backup, which a fast client writes in under a second.
 	busyInterval = pointInterval / 8
-	// packBytes is the amount of data that triggers a pack before Plan.Every has elapsed.
+	// packBytes is the amount of data at which a pack is uploaded without waiting for Plan.Every.
 	packBytes = 16 * block.MiB
 	// waitingBytes bounds the data of a volume that waits to be stored, including packs in flight
 	// (K6).
@@ -62,8 +63,8 @@ const (
 	fullVolumes = 8
 	// maxPutsInFlight is the maximum number of a volume's packs in flight (K8).
 	maxPutsInFlight = 4
-	// confirmTimeout is how long a pack waits for the metadata service to confirm that the gateway
-	// still held the lease at the pack's last restore point.
+	// confirmTimeout is how long a pack's upload waits for the metadata service to confirm that this
+	// gateway still held the volume's lease at the time of the pack's last restore point.
 	confirmTimeout = 10 * time.Second
 	// planEvery is how often the plan is polled for changes while a volume is open.
 	planEvery = 5 * time.Second
@@ -133,7 +134,7 @@ func (a *Archive) reloadPlan() {
 	a.planned.Store(true)
 }
 
-// Opened starts the backup of a volume.
+// Opened starts backing up a volume that the gateway has just opened.
 func (a *Archive) Opened(t *volume.Tap) volume.Backup { return a.open(t) }
 
 func (a *Archive) open(t uploadapi.Volume) *volumeBackup {
@@ -178,7 +179,6 @@ func (a *Archive) volumes() []*volumeBackup {
 	return slices.SortedFunc(maps.Keys(a.mu.volumes), func(x, y *volumeBackup) int { return cmp.Compare(x.number, y.number) })
 }
 
-// start runs a session in the background.
 func (a *Archive) start(s *session) {
 	id := s.tap.Volume().ID
 	a.mu.Lock()
@@ -211,7 +211,7 @@ func (a *Archive) Confirm() {
 	}
 }
 
-// Hurry sets whether an open volume's packs are stored immediately or at the plan's interval.
+// Hurry sets whether an open volume's writes are uploaded immediately, or once per Plan.Every.
 func (a *Archive) Hurry(id block.VolumeID, on bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

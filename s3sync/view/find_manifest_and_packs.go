@@ -64,8 +64,8 @@ func (s *State) base() pack.Name {
 	return s.Manifest.Log
 }
 
-// findLog lists the uploaded packs back to the last compacted one, and sets s.Log and s.Lost. It
-// stops there, because a busy volume has a day's worth of older packs (17,280) awaiting deletion.
+// findLog lists the uploaded packs, newest first, and sets s.Log and s.Lost. It stops at the last
+// compacted pack, because a busy volume has a day's worth of older ones (17,280) awaiting deletion.
 func (p *Packs) findLog(ctx context.Context, s *State, log *listing) error {
 	if err := log.downTo(ctx, s.base()); err != nil {
 		return err
@@ -75,7 +75,7 @@ func (p *Packs) findLog(ctx context.Context, s *State, log *listing) error {
 	return err
 }
 
-// newer reports whether pack a comes before pack b in a listing, whatever their writers.
+// newer reports whether pack a is later than pack b, by epoch and then by number.
 func newer(a, b pack.Name) bool {
 	return a.Epoch > b.Epoch || a.Epoch == b.Epoch && a.Number > b.Number
 }
@@ -99,8 +99,8 @@ func firstMissing(s *State, newest pack.Name) pack.Name {
 	return newest
 }
 
-// manifest returns the newest readable manifest, or nil. skipped is the newest one if that is
-// damaged or has disappeared.
+// manifest returns the newest readable manifest, or nil. If a newer one is damaged or has
+// disappeared, skipped describes that fault.
 func (v Volume) manifest(ctx context.Context, r *pack.Reader) (m *pack.Manifest, skipped Fault, err error) {
 	all := listing{volume: v, folder: pack.Manifests}
 	for n := firstManifests; !all.done; n = objstore.MaxListed {

@@ -22,7 +22,7 @@ func sessionOf(n pack.Name) sessionID { return sessionID{n.Epoch, n.Writer} }
 // packs can follow a pack whose upload never finished.
 const maxPacksInFlight = 4
 
-// foundChain holds the listed packs that form an unbroken chain, and so belong to the backup.
+// foundChain holds the packs that make up a backup: an unbroken sequence, each following the last.
 type foundChain struct {
 	log []Listed // oldest first
 	// lost is a missing or damaged pack that later packs depend on, or zero. If it is set, nothing
@@ -30,7 +30,7 @@ type foundChain struct {
 	lost pack.Name
 }
 
-// walker follows the links between listed log packs (K9).
+// walker traces a backup's uncompacted packs back through their links to their predecessors (K9).
 type walker struct {
 	base   pack.Name
 	open   func(Listed) (*pack.Pack, error)
@@ -84,7 +84,7 @@ func (p *Packs) findChain(ctx context.Context, v Volume, listed []Listed, base p
 	return r, nil
 }
 
-// first returns the number of a session's first uncompacted pack.
+// first returns the number of the first uncompacted pack that upload session s wrote.
 func (w *walker) first(s sessionID) pack.Number {
 	if s == sessionOf(w.base) {
 		return w.base.Number + 1
@@ -92,13 +92,13 @@ func (w *walker) first(s sessionID) pack.Number {
 	return 1
 }
 
-// hole returns a session's first pack that is not listed.
+// hole returns the first pack of upload session s that is missing from the store's listing.
 func (w *walker) hole(s sessionID) pack.Name {
 	return pack.Name{Epoch: s.epoch, Writer: s.writer, Number: w.first(s) + pack.Number(len(w.intact[s]))}
 }
 
-// wasStored reports whether the packs after a session's first missing pack prove that it was once
-// stored, and so has been lost. Otherwise its upload had not finished when the session ended.
+// wasStored reports whether the first missing pack of upload session s is lost, that is, whether
+// later packs prove that it was once stored. Otherwise its upload never finished.
 func (w *walker) wasStored(s sessionID) (bool, error) {
 	if len(w.beyond[s]) > maxPacksInFlight {
 		return true, nil
@@ -113,9 +113,9 @@ func (w *walker) wasStored(s sessionID) (bool, error) {
 	return false, nil
 }
 
-// back follows the predecessor links from a session's newest intact pack to the last compacted
-// pack, and returns the packs oldest first. If the chain is broken, it returns the missing or
-// damaged pack as gone.
+// back follows each pack's link to its predecessor, from the last pack before any gap in upload
+// session s to the last compacted pack. It returns the packs oldest first. If a link is broken, it
+// returns the missing or damaged pack instead.
 func (w *walker) back(s sessionID) (log []Listed, gone pack.Name, err error) {
 	log = slices.Clone(w.intact[s])
 	slices.Reverse(log)

@@ -43,7 +43,6 @@ type listing struct {
 	done   bool
 }
 
-// next reads up to n more keys.
 func (l *listing) next(ctx context.Context, n int) error {
 	v := l.volume
 	page, err := objstore.First(ctx, v.Store, pack.Root(v.Cluster, v.ID)+string(l.folder)+"/", l.after, n)

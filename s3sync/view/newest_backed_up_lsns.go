@@ -73,7 +73,7 @@ func (v Volume) LostRun(ctx context.Context, m *pack.Manifest) (int, error) {
 	return slices.Index(lost, true), err
 }
 
-// Reaches reports whether a stored pack is part of the history, compacted or not.
+// Reaches reports whether pack n belongs to the volume's readable history, compacted or not.
 func (v Volume) Reaches(ctx context.Context, n pack.Name) (bool, error) {
 	s, err := v.Find(ctx, pack.NewReader())
 	if err != nil {

@@ -14,7 +14,7 @@ type Watch struct {
 	higher block.VolumeEpoch // a peer's epoch, if it was above this segment's
 }
 
-// Told is the state of a segment or its peer at one check.
+// Told is the epoch and log position of a segment or its peer at one check for lag.
 type Told struct {
 	Epoch     block.VolumeEpoch // the highest volume epoch that it has accepted
 	SCL       block.LSN

@@ -59,7 +59,7 @@ func add(ctx context.Context, volume block.VolumeID, k *metadata.Keys, keys []bl
 	return err
 }
 
-// wrapFor wraps the newest of keys for a holder.
+// wrapFor encrypts the newest data key for key holder h, and stores the result and its MAC.
 func wrapFor(ctx context.Context, volume block.VolumeID, keys []block.DataKey, h Holder, to *metadata.KeyHolder) (err error) {
 	to.Proof = holderMAC(volume, keys, to.Number, to.Name)
 	to.Wrapped, err = wrap(ctx, volume, keys[len(keys)-1:], h)
@@ -272,8 +272,8 @@ type Unlocked struct {
 	Keys   []block.DataKey
 }
 
-// InheritFor is like Inherit, but copies the data keys from the volume origin and the key holders
-// from the volume holders. gone says that the latter was deleted. It is for use within this module.
+// InheritFor is like Inherit, but takes the data keys and the key holders from two different
+// volumes. gone is set if the second was deleted. It is for use within this module.
 func InheritFor(ctx context.Context, to block.VolumeID, origin, holders Unlocked, secrets []Holder, gone bool) (*metadata.Keys, []LeftOut, error) {
 	v, keys := holders.Volume, holders.Keys
 	own := []block.DataKey{newKey(0)}

@@ -50,7 +50,7 @@ func (c *Config) Check() error {
 	return nil
 }
 
-// check validates one quorum set of a group whose members are numbered from 0 to numbers-1.
+// check validates one quorum set. The argument is the number of segments in the group.
 func (s *Set) check(numbers int) error {
 	if n := len(s.Members); s.Write < 1 || s.Read < 1 || s.Write > n || s.Read > n || s.Write+s.Read <= n || 2*s.Write <= n {
 		return block.Errorf(block.Invalid, "write quorum %d and read quorum %d of %d copies are not safe: W+R > N and 2W > N are needed",
@@ -108,8 +108,8 @@ func (c *Config) Writes(v Votes) bool {
 	return true
 }
 
-// Fences reports whether v holds a read quorum of every set. If so, every write quorum includes a
-// member of v.
+// Fences reports whether the members in v include a read quorum of every set. If so, every write
+// quorum includes one of them, so fencing them stops the previous writer.
 func (c *Config) Fences(v Votes) bool {
 	for _, set := range c.Sets {
 		if v.in(set) < set.Read {
@@ -245,10 +245,11 @@ func Confirmed(now, sent time.Duration) bool {
 	return now < sent+LeaseTerm || mutant.On(mutant.EmptyReadWithoutLease)
 }
 
-// EmptyWaits returns the time until which a former gateway, unaware that a group exists, may still
-// serve it as zeroes. unopened replaces empty if no gateway has ever opened the group. The group
-// was created in epoch born. Leases granted before the caller's epoch expire by thisOver, and those
-// granted before the previous epoch by lastOver.
+// EmptyWaits returns until when a new gateway must wait, because an earlier gateway that is unaware
+// of a new group may still answer its reads with zeroes. The first result is that deadline. The
+// second applies instead if no gateway has ever opened the group. born is the epoch in which the
+// group was created. Leases granted before the caller's epoch expire by thisOver, and those granted
+// before the previous epoch by lastOver.
 //
 // A gateway that does not know the group must have opened the volume before the group was created,
 // so its epoch is at most born. If its epoch is lower, its lease was last confirmed before born

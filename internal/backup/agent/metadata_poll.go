@@ -53,8 +53,8 @@ func (s *clusterState) get() (c record.Cluster, known bool) {
 	return s.cluster, s.known
 }
 
-// observe records c, the leader's reply to a request that was sent at monotonic time sent. It
-// reports whether the backup store's generation or ownership has changed.
+// observe records c, the leader's reply to a request that was sent at the given monotonic time. It
+// reports whether the cluster's backup store, or the owner of that store, has changed.
 func (s *clusterState) observe(c record.Cluster, sent time.Duration) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,7 +115,8 @@ func (s *clusterState) due() (all []record.Report) {
 	return all
 }
 
-// delivered notes that the leader has received reports.
+// delivered notes that the leader has received these upload progress reports. Each is sent once
+// more after repeatAfter, in case the leader fails before it has committed them.
 func (s *clusterState) delivered(all []record.Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

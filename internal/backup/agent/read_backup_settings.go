@@ -25,7 +25,6 @@ type Settings interface {
 	Settings(ctx context.Context) ([]metadata.SettingInForce, error)
 }
 
-// settingText returns the value of a text setting, or "" if there is none.
 func settingText(all []metadata.SettingInForce, name string) string {
 	s, _ := sliceutil.Find(all, func(s metadata.SettingInForce) bool { return s.Name == name })
 	return s.Text

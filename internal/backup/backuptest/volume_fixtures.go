@@ -32,7 +32,8 @@ func (c *Cluster) Clone(name string, of metadata.Volume, p record.Point) metadat
 	return c.Create(name, &metadata.Origin{Store: c.Store.Address, Cluster: c.ID, Volume: of.ID, Name: of.Name, Moment: p.Number, Time: p.Time, LSN: p.LSN})
 }
 
-// Stored is a test pack with one restore point. Point n writes random data to block n of group 1.
+// Stored is a test pack with one restore point. Restore point number n writes random data to block
+// n of protection group 1.
 type Stored struct {
 	record.Head
 	Key objstore.Key

@@ -40,13 +40,13 @@ type series struct {
 
 func records(v view.Volume) series { return series{v.Store, pack.Root(v.Cluster, v.ID) + "record/"} }
 
-// catalogs returns a cluster's catalogs. They are stored under the zero volume ID, which earlier
-// releases skip as a volume without packs.
+// catalogs returns the stored versions of a cluster's catalog (its list of volumes). They are under
+// the zero volume ID, which earlier releases skip as a volume without packs.
 func catalogs(s objstore.Store, cluster block.ClusterID) series {
 	return series{s, pack.Root(cluster, block.VolumeID{}) + "catalog/"}
 }
 
-// stored is an object of a series.
+// stored is one version of a JSON object, as listed in the backup store.
 type stored struct {
 	objstore.Object
 	revision record.Revision
@@ -157,7 +157,8 @@ func Read(ctx context.Context, s objstore.Store, cluster block.ClusterID) (*Cata
 	return c, err
 }
 
-// Describe returns a volume's newest readable record. Error kinds: as Read.
+// Describe returns the newest readable copy of a volume's settings in the backup store. Error kinds
+// are those of Read.
 func Describe(ctx context.Context, v view.Volume) (*Record, error) {
 	r, skipped, err := newest[Record](ctx, records(v))
 	if err != nil {
@@ -170,7 +171,8 @@ func Describe(ctx context.Context, v view.Volume) (*Record, error) {
 	return r, nil
 }
 
-// revisionMargin is added to the newest catalog's revision, since volume records may be newer.
+// revisionMargin is added to the revision number of the newest stored catalog (list of volumes) to
+// bound all revisions in the store, since a volume's settings may have been stored later.
 const revisionMargin = 1 << 32
 
 // Highest returns an upper bound on the revisions of a cluster's stored catalogs and volume

@@ -15,8 +15,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// Bridge lets a backup continue after the pack named to, although packs up to that one may be lost.
-// It compacts the readable packs before the loss, and records the gap. The pack after to must
+// Bridge lets a backup continue after a loss of packs. The argument is the last pack that may be
+// lost. Bridge compacts the readable packs before the loss, and records the gap. The next pack must
 // already be stored, and must begin a full upload of the volume. Error kinds are those of Step.
 func (c *Compactor) Bridge(ctx context.Context, to pack.Name) error {
 	before := func(n pack.Name) packchain.Verdict {
@@ -32,10 +32,10 @@ func (c *Compactor) Bridge(ctx context.Context, to pack.Name) error {
 	return err
 }
 
-// Resume writes a manifest that lets the backup in s continue after lost or unusable packs (K39).
-// It returns the LSN from which each group's upload continues. If a full upload is needed, this one
-// manifest records that, so any later upload session can finish it. Resume is for use within this
-// module. Error kinds are those of Step.
+// Resume writes a manifest that lets the backup continue after lost or unusable packs (K39). It
+// returns the LSN from which each group's upload continues. If all data must be uploaded again, the
+// manifest records that too, so that the need survives a gateway crash. Resume is for use within
+// this module. Error kinds are those of Step.
 func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packchain.Gap) ([]pack.Position, error) {
 	m := c.clone(s.Manifest)
 	if m.Name.Epoch > c.cfg.Epoch {
@@ -65,8 +65,9 @@ func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packcha
 	if err != nil {
 		return nil, err
 	}
-	// m.Lost identifies a loss of packs by the time of the last restore point before it. If no such
-	// point is left, record a gap instead, so that Step still knows that objects were dropped.
+	// The manifest marks lost packs by the time of the last restore point before them (m.Lost).
+	// Without such a point, record the range of missing restore point numbers instead, so that later
+	// compactions still know that objects were dropped.
 	if s.ForeignBase || last.Number == 0 && s.Lost != "" && gap.Next != 0 {
 		m.Gaps, changed = append(m.Gaps, pack.Gap{After: last.Number, Before: gap.Next}), true
 	}
@@ -79,7 +80,8 @@ func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packcha
 	return positions, c.publish(ctx, m)
 }
 
-// mergeReadable compacts log packs up to the first unreadable one, and reports whether that was all.
+// mergeReadable compacts the uploaded packs in log, stopping at the first unreadable one. It
+// reports whether it compacted them all.
 func (c *Compactor) mergeReadable(ctx context.Context, m *pack.Manifest, log []view.Listed) (all bool, err error) {
 	for batch := range slices.Chunk(log, logPacks) {
 		next := c.clone(m)
@@ -103,7 +105,7 @@ func (c *Compactor) mergeReadable(ctx context.Context, m *pack.Manifest, log []v
 	return true, nil
 }
 
-// readable returns how many of the log packs precede the first with an unreadable table.
+// readable counts the packs in log that precede the first one whose block index is unreadable.
 func (c *Compactor) readable(ctx context.Context, log []view.Listed) (int, error) {
 	for n, l := range log {
 		p, err := c.cfg.Volume.Open(ctx, c.reader, pack.Log, l)
@@ -145,8 +147,8 @@ func (c *Compactor) invalidate(ctx context.Context, m *pack.Manifest) error {
 	return nil
 }
 
-// groupsOf returns the groups that have data in one pack of a run. If the pack cannot be read, it
-// returns every group in the pack's range.
+// groupsOf returns the protection groups that have data in the compacted pack f. If the pack cannot
+// be read, it returns every group from f.FirstGroup to f.LastGroup.
 func (c *Compactor) groupsOf(ctx context.Context, f pack.File) (groups []block.PGIndex, err error) {
 	if f.LastGroup == 0 || f.LastGroup-f.FirstGroup > 1 { // it may be empty, or skip groups
 		p, err := c.scan(ctx, pack.Runs, view.Listed{Name: f.Name, Size: f.Size}, nil)
@@ -165,8 +167,8 @@ func (c *Compactor) groupsOf(ctx context.Context, f pack.File) (groups []block.P
 	return groups, nil
 }
 
-// lastPoint returns the newest complete restore point for which own returns true, from the
-// manifest's runs and the log packs after them. Its number is 0 if there is none.
+// lastPoint returns the newest complete restore point that the callback accepts, among the
+// compacted packs in m and the newer packs in log. Its number is 0 if there is none.
 func (c *Compactor) lastPoint(ctx context.Context, m *pack.Manifest, log []view.Listed, own func(*pack.Moment) bool) (last pack.Moment, err error) {
 	visit := func(p pack.Moment) {
 		if p.Lacks == "" && own(&p) {

@@ -23,9 +23,9 @@ const (
 	sharedPoints = 4096
 )
 
-// rewrite writes one run with the data that the unexpired restore points of a merge need. It
-// reports any damage before it returns, so that the cluster has recorded the need for a repair
-// before the run can be published.
+// rewrite compacts the input packs of m into new ones, keeping only the data that unexpired restore
+// points need. It reports any damaged input to the cluster before it returns, so that the need for
+// a repair is recorded before the new packs can replace the old.
 func (s *step) rewrite(ctx context.Context, m *merge) (pack.Merged, error) {
 	expired, err := s.expire(ctx, m)
 	if err != nil {
@@ -67,7 +67,7 @@ func (s *step) rewrite(ctx context.Context, m *merge) (pack.Merged, error) {
 	return w.run, s.report(ctx, faults...)
 }
 
-// runWriter writes the packs of a run.
+// runWriter writes the packs of a run, which is the output of one compaction.
 type runWriter struct {
 	c       *Compactor
 	info    *pack.Info // of the newest input
@@ -77,7 +77,8 @@ type runWriter struct {
 	damaged map[*input][]view.Gap
 }
 
-// finishPack stores the pack that is being built, if it has any data or is the first.
+// finishPack stores the pack that is being built. An empty pack is stored only if it is the
+// compaction's first, which lists the restore points.
 func (w *runWriter) finishPack(ctx context.Context) error {
 	if len(w.groups) == 0 {
 		if len(w.run.Files) > 0 {
@@ -102,9 +103,9 @@ func (w *runWriter) finishPack(ctx context.Context) error {
 	return objstore.Ensure(ctx, w.c.cfg.Volume.Store, i.Name.Key(i.Cluster, i.Volume, pack.Runs), object)
 }
 
-// group writes the retained block versions of a protection group. It starts a new pack only between
-// the block ranges that the filter yields, never within one, because a reader takes the first
-// version of a block that it finds.
+// group writes the block versions of one protection group that the retention filter keeps. It
+// starts a new pack only between the block ranges that the filter yields, because a reader takes
+// the first version of a block that it finds.
 func (w *runWriter) group(ctx context.Context, t *tables, filter *retention.Filter) error {
 	var waiting []retention.Piece
 	bytes := block.ByteCount(0)
@@ -134,7 +135,7 @@ func (w *runWriter) group(ctx context.Context, t *tables, filter *retention.Filt
 	return nil
 }
 
-// flush adds pieces to the current pack and stores it. Their group may continue in the next pack.
+// flush adds the block ranges in pieces to the pack that is being built, and stores that pack.
 func (w *runWriter) flush(ctx context.Context, t *tables, pieces []retention.Piece) error {
 	if err := w.add(ctx, t, pieces); err != nil {
 		return err
@@ -159,7 +160,7 @@ func (w *runWriter) writeLargeWindow(ctx context.Context, t *tables, pieces []re
 	return nil
 }
 
-// add reads the data of pieces, and adds them to the pack that is being built.
+// add copies the block ranges in pieces from the input packs to the pack that is being built.
 func (w *runWriter) add(ctx context.Context, t *tables, pieces []retention.Piece) error {
 	type sourceRun struct{ source, run int }
 	versions := make([]pack.Version, len(pieces))
@@ -184,7 +185,7 @@ func (w *runWriter) add(ctx context.Context, t *tables, pieces []retention.Piece
 		if len(wants[source]) == 0 {
 			continue
 		}
-		// target returns the output blocks that the read x fills, a slice of one of versions.
+		// target returns the part of the output (in versions) that is to receive the input blocks x.
 		target := func(x pack.Want) pack.Version {
 			of := ofRun[sourceRun{source, x.Run}]
 			i := of[slices.IndexFunc(of, func(i int) bool { return pieces[i].Skip <= x.Skip && x.Skip < pieces[i].Skip+pieces[i].Count })]

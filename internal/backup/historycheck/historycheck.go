@@ -40,10 +40,10 @@ func New(records *client.Client, c clock.Clock) *Checker {
 	return &Checker{records: records, clock: c, busy: make(chan struct{}, 1)}
 }
 
-// Volume checks a volume's backup, reports the result to the cluster, and returns the updated
-// backup record. At the first check after a change of store, the record is made to match the store.
-// If content is set, it also reads all data. Damage is a result, not an error. Error kinds: Stale,
-// Unavailable, and those of the store.
+// Volume checks that a volume's backup is intact, reports the result to the metadata service, and
+// returns that service's updated record of the backup. After a switch to another store, the first
+// check makes the record match that store. If content is set, it also reads all data. Damage is a
+// result, not an error. Error kinds: Stale, Unavailable, and those of the store.
 func (c *Checker) Volume(ctx context.Context, s objstore.Store, id block.VolumeID, content bool) (r record.Record, err error) {
 	if content {
 		if err := c.content(ctx, s, id); err != nil {
@@ -68,8 +68,8 @@ func (c *Checker) Volume(ctx context.Context, s objstore.Store, id block.VolumeI
 	return r, err
 }
 
-// Verified records that the caller has just read all data of a backup and found it intact. Unlike
-// Volume it does not wait for suspected faults: if there are any, it records nothing.
+// Verified tells the metadata service that the caller has just read a whole backup and found it
+// intact. If an object seems to be missing now, Verified neither waits for it nor records anything.
 func (c *Checker) Verified(ctx context.Context, s objstore.Store, id block.VolumeID) (err error) {
 	for range staleTries {
 		var x *inspection
@@ -114,7 +114,8 @@ func (c *Checker) inspect(ctx context.Context, s objstore.Store, id block.Volume
 	return inspect(ctx, at, r)
 }
 
-// inspectUntilDecided inspects a backup until each fault has either disappeared or been reported.
+// inspectUntilDecided inspects a backup repeatedly, until the objects that seem to be missing have
+// reappeared or a fault has been reported to the metadata service.
 func (c *Checker) inspectUntilDecided(ctx context.Context, s objstore.Store, id block.VolumeID) (*inspection, error) {
 	w := faultTracker{clock: c.clock}
 	for {
@@ -204,7 +205,7 @@ func (c *Checker) confirmMissing(ctx context.Context, s objstore.Store, r record
 	}
 }
 
-// presence is what the store says about one key.
+// presence says whether an object can be read from the backup store, and appears in its listing.
 type presence uint8
 
 const (
@@ -224,7 +225,7 @@ func probe(ctx context.Context, s objstore.Store, k objstore.Key) (presence, err
 	return listed, nil
 }
 
-// suspect is a possible fault, and since when the store has given the same answer about the object.
+// suspect is an object that may be lost: its state in the store, and when that was first seen.
 type suspect struct {
 	presence presence
 	since    time.Duration
@@ -239,8 +240,8 @@ type faultTracker struct {
 	wait        time.Duration
 }
 
-// confirm returns the faults that count as damage now, and those that must be looked at again. It
-// forgets suspects that are not among faults.
+// confirm splits faults into damage (objects that are corrupt, or have been missing for long
+// enough) and objects to probe again. It stops tracking objects that are not in faults.
 func (w *faultTracker) confirm(ctx context.Context, s objstore.Store, faults []view.Fault) (confirmed, pending []view.Fault, err error) {
 	now, before := w.clock.Elapsed(), w.suspects
 	w.suspects = map[objstore.Key]suspect{}
@@ -303,7 +304,7 @@ func (c *Checker) HasOrigin(ctx context.Context, s objstore.Store, o metadata.Or
 	return next == nil, nil
 }
 
-// resolve returns a restore point if the store lists every pack that it needs.
+// resolve returns the restore point that o names, provided that the store has every pack for it.
 func resolve(ctx context.Context, s objstore.Store, o *pack.Origin) (m pack.Moment, err error) {
 	x := &inspection{at: view.Volume{Store: s, Cluster: o.Cluster, ID: o.Volume}, needed: map[objstore.Key]bool{}}
 	h, err := view.Open(ctx, x.at)

@@ -74,7 +74,7 @@ type attempt struct {
 	unable    map[metadata.GatewayID]instant
 }
 
-// NewScheduler begins a term. started is when the leader's process started.
+// NewScheduler returns a new Raft leader's Scheduler. started is when the leader's process started.
 func NewScheduler(env *Env, started time.Time) *Scheduler {
 	return &Scheduler{
 		started: started, began: env.Elapsed, ticked: env.Elapsed, firstToken: env.Ledger.last + 1,
@@ -83,21 +83,22 @@ func NewScheduler(env *Env, started time.Time) *Scheduler {
 	}
 }
 
-// date returns the current date for measuring retention (K36), which may not be committed yet.
+// date returns the time against which backups expire (K36). It follows the wall clock, but catches
+// up with a forward jump only gradually. The result may not be committed to Raft yet.
 func (s *Scheduler) date(env *Env) time.Time {
 	return timeutil.Min(env.Ledger.dateAfter(env.Elapsed-s.ticked, env.Now), env.Now)
 }
 
 func (s *Scheduler) publishes(l *Ledger) bool { return !l.confirmedAt.Before(s.started) }
 
-// listedRecently reports whether the backup store's ownership tokens were listed within
-// tokenFreshFor, with any outcome. It is always true for a store on spare disk space, which has
-// none.
+// listedRecently reports whether a gateway has, within tokenFreshFor, listed the token objects that
+// show which cluster owns the backup store, whatever it found. It is always true for a store in
+// spare local disk space, which has no tokens.
 func (s *Scheduler) listedRecently(env *Env) bool {
 	return env.Ledger.spare() || s.listedIn == env.Ledger.generation && env.Elapsed-s.listed < tokenFreshFor
 }
 
-// Cluster returns the state of the cluster's backup.
+// Cluster returns the cluster-wide backup state, such as the store's address and owner.
 func (s *Scheduler) Cluster(env *Env) record.Cluster {
 	l := env.Ledger
 	return record.Cluster{
@@ -108,7 +109,8 @@ func (s *Scheduler) Cluster(env *Env) record.Cluster {
 }
 
 // NeedToken fails unless the cluster has recently confirmed that it owns the backup store, as a new
-// upload or deletion requires (K30). Any call makes such confirmations more frequent.
+// upload or deletion requires (K30). It also marks the store as busy, so that ownership is
+// confirmed more often.
 func (s *Scheduler) NeedToken(env *Env) error {
 	s.busy = instant{env.Elapsed, true}
 	if err := env.Ledger.checkOwned(); err != nil || s.listedRecently(env) {
@@ -117,7 +119,8 @@ func (s *Scheduler) NeedToken(env *Env) error {
 	return block.Errorf(block.Behind, "the cluster has yet to confirm that it owns the backup store; try again")
 }
 
-// PrepareDraw fills in the fields that the leader supplies in a request for an ownership token.
+// PrepareDraw fills in the leader's fields of d, a request for a new ownership token (an object in
+// the backup store that shows which cluster owns it).
 func (s *Scheduler) PrepareDraw(env *Env, d *pb.Draw, random [16]byte) {
 	d.Random, d.Reuse, d.Publishes = random[:], nil, s.publishes(env.Ledger)
 	if last := env.Ledger.LastToken(); last.Number >= s.firstToken {
@@ -125,7 +128,8 @@ func (s *Scheduler) PrepareDraw(env *Env, d *pb.Draw, random [16]byte) {
 	}
 }
 
-// Drawn returns the ownership token that a gateway is to write after DrawToken, or zero.
+// Drawn returns the newest ownership token, which a gateway is to write to the backup store to mark
+// it as this cluster's. It returns zero if the cluster may not write tokens.
 func (s *Scheduler) Drawn(env *Env) record.Token {
 	if l := env.Ledger; l.mayWriteTokens(s.publishes(l)) {
 		return l.LastToken()
@@ -133,16 +137,17 @@ func (s *Scheduler) Drawn(env *Env) record.Token {
 	return record.Token{}
 }
 
-// Confirmed notes that ownership token t was written to the backup store and confirmed. It ignores
-// a token from an earlier Raft term, because a clone of the cluster may have that token too.
+// Confirmed notes that a gateway has written token t to the backup store, and so confirmed that
+// this cluster owns the store. It ignores a token from an earlier Raft term, because a clone of the
+// cluster may have that token too.
 func (s *Scheduler) Confirmed(env *Env, g record.Generation, t record.Token) {
 	if g == env.Ledger.generation && (t == (record.Token{}) || t.Number >= s.firstToken) {
 		s.listed, s.listedIn = env.Elapsed, g
 	}
 }
 
-// MayAcquire refuses a separate compactor for a backup while a gateway may be uploading to it.
-// Error kinds: Held, and those of NeedToken.
+// MayAcquire checks whether a process other than the volume's gateway may compact its backup. It
+// may not while the gateway may be uploading. Error kinds: Held, and those of NeedToken.
 func (s *Scheduler) MayAcquire(env *Env, id block.VolumeID) error {
 	if e := env.Ledger.entries[id]; e != nil && s.inUse(env, e) {
 		return block.Errorf(block.Held, "volume %s is attached, so only its gateway may compact its backup", e.label())
@@ -150,7 +155,7 @@ func (s *Scheduler) MayAcquire(env *Env, id block.VolumeID) error {
 	return s.NeedToken(env)
 }
 
-// Pending returns the report that is waiting to be committed for a volume.
+// Pending returns a volume's report of upload progress, if one is waiting to be committed to Raft.
 func (s *Scheduler) Pending(env *Env, id block.VolumeID) (record.Report, bool) {
 	r, ok := s.reports[id]
 	if !ok {
@@ -170,9 +175,10 @@ func addsTo(r record.Report, e *entry) bool {
 	return r.Head.Pack.Compare(e.Head.Pack) > 0 || r.Head.Pack == e.Head.Pack && r.Head.Point.Number > e.Head.Point.Number || repairs || final
 }
 
-// Tick returns the periodic Raft operation that commits the retention date, upload progress and due
-// deletions, or nil if it is too early for one. The elapsed time that it adds to the date is never
-// counted again, even if the operation is lost, so the date can lag but cannot run ahead.
+// Tick returns the periodic Raft operation, or nil if none is due. The operation commits upload
+// progress, starts due deletions, and advances the clock by which backups expire. Elapsed time is
+// added to that clock only once, even if the operation is lost, so the clock can lag but cannot run
+// ahead.
 func (s *Scheduler) Tick(env *Env, force bool) *pb.Op {
 	l, counted := env.Ledger, env.Elapsed-s.ticked
 	s.pruneOverdue(env)
@@ -218,7 +224,7 @@ func (s *Scheduler) expired(env *Env) (all []block.VolumeID) {
 	return all
 }
 
-// syncQueues brings the queues up to date with the records that have changed.
+// syncQueues updates the task queues for the volumes whose backup state has changed.
 func (s *Scheduler) syncQueues(env *Env) {
 	l := env.Ledger
 	if s.generation != l.generation {
@@ -247,7 +253,7 @@ func (s *Scheduler) syncQueues(env *Env) {
 	}
 }
 
-// requeue puts a task where it belongs in its queue, and reports whether it can be handed out now.
+// requeue recomputes when a task is due and queues it, and reports whether it can be assigned now.
 func (s *Scheduler) requeue(env *Env, k taskKey) bool {
 	q, a := &s.queues[k.kind], s.attempts[k]
 	wait, owed := s.taskDue(env, k)
@@ -299,7 +305,8 @@ func (s *Scheduler) Poll(env *Env, p record.Poll) (reply record.PollReply) {
 		s.renew(env, p.Gateway, taskKey{t.Kind, t.Volume})
 	}
 	if env.Ledger.settings.Address != "" {
-		// TaskToken, which confirms store ownership, is last because other tasks may make it due.
+		// TaskToken, which confirms that the cluster owns the backup store, comes last because trying to
+		// assign another task may call for that confirmation.
 		for _, kind := range []record.TaskKind{
 			record.TaskClaim, record.TaskPublish, record.TaskSurvey, record.TaskCheck, record.TaskRepair,
 			record.TaskUpload, record.TaskCompact, record.TaskDelete, record.TaskToken,
@@ -311,7 +318,8 @@ func (s *Scheduler) Poll(env *Env, p record.Poll) (reply record.PollReply) {
 	return reply
 }
 
-// acceptReport buffers upload progress for the next Tick. It reports whether the upload may go on.
+// acceptReport buffers a gateway's upload progress until the next periodic Raft commit. It reports
+// whether the upload may continue.
 func (s *Scheduler) acceptReport(env *Env, r record.Report) bool {
 	e, err := env.Ledger.accepts(r)
 	if err != nil {
@@ -477,15 +485,13 @@ func (q *queue) remove(id block.VolumeID) {
 	}
 }
 
-// first returns the first volume, if it is due.
+// first returns the volume at the front of the queue, if its task is due.
 func (q *queue) first(now time.Duration) (block.VolumeID, bool) {
 	if len(q.items) == 0 || q.items[0].due > now {
 		return block.VolumeID{}, false
 	}
 	return q.items[0].id, true
 }
-
-// The remaining methods are for package heap.
 
 func (q *queue) Len() int { return len(q.items) }
 

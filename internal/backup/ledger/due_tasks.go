@@ -23,7 +23,8 @@ const (
 	// originRecheck is how often a new store is searched for a volume's origin (the restore point
 	// that it was made from) after a search has failed.
 	originRecheck = 5 * time.Minute
-	// errorRecheck is the retry interval for checking an unreadable backup, and for blocked expiry.
+	// errorRecheck is the delay before retrying a check that could not read a backup, or an automatic
+	// deletion that was refused.
 	errorRecheck = time.Hour
 	// commandDeleteTimeout is how long a CLI command has to finish a deletion that it began, before
 	// a gateway takes over.
@@ -83,8 +84,8 @@ func (env *Env) detachedFor(e *entry, h Holder) time.Duration {
 	return env.since(e.ClosedAt)
 }
 
-// untilDate returns the shortest real time in which the date used for retention can reach t. That
-// date runs at most 10% faster than real time.
+// untilDate returns the least time until the clock by which backups expire reaches t. That clock
+// can lag, and then catches up by running at most 10% fast.
 func (s *Scheduler) untilDate(env *Env, t time.Time) time.Duration {
 	if d := t.Sub(s.date(env)); d > 0 {
 		return max(d/11*10, time.Second)
@@ -186,8 +187,9 @@ func (s *Scheduler) volumeTaskDue(env *Env, e *entry, kind record.TaskKind) (tim
 	return 0, false
 }
 
-// needsSessionRestart reports whether an open volume's upload was fenced, by a backup deletion or
-// by a compactor while backup was off. An idle upload sends no reports, so it would never notice.
+// needsSessionRestart reports whether the gateway of an open volume must restart its upload, which
+// was fenced by a deletion of the backup, or by a compactor while backup was off. An idle upload
+// sends no reports, so it would never notice that by itself.
 func (l *Ledger) needsSessionRestart(e *entry) bool {
 	return e.Fenced && e.SessionOpening == e.Opened && writable(e.volume) && e.Adopted == l.generation
 }
@@ -197,7 +199,7 @@ func (s *Scheduler) inUse(env *Env, e *entry) bool {
 	return !e.excluded() && env.holder(e).Active || e.running() && !e.Final && s.closing(env, e.Volume)
 }
 
-// closing reports whether a gateway's last poll said that it is still uploading a closed volume.
+// closing reports whether a gateway that has closed the volume is still uploading its last writes.
 func (s *Scheduler) closing(env *Env, id block.VolumeID) bool {
 	for _, p := range s.gateways {
 		if _, found := slices.BinarySearchFunc(p.closing, id, compareIDs); found && p.seen.within(env.Elapsed, record.TaskLease) {
@@ -207,8 +209,8 @@ func (s *Scheduler) closing(env *Env, id block.VolumeID) bool {
 	return false
 }
 
-// checkDue reports whether a backup needs a check (K38), and how long until it is due. The backup
-// of a purged volume is checked again only while it has snapshots or clones.
+// checkDue reports whether a backup needs an integrity check (K38), and how long until it is due. A
+// permanently deleted volume's backup is checked again only while it has snapshots or clones.
 func checkDue(env *Env, e *entry) (time.Duration, bool) {
 	l := env.Ledger
 	if e.Adopted != l.generation || e.Suspect {

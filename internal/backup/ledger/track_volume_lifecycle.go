@@ -11,8 +11,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// describe returns the fields of v that the ledger uses or publishes. Update is called whenever one
-// of them changes, so a ledger that was restored from a snapshot has the same values.
+// describe returns the fields of v that backups depend on. Ledger.Update is called whenever one of
+// them changes, so replaying the Raft log and restoring a Raft snapshot yield the same values.
 func describe(v metadata.Volume) *metadata.Volume {
 	d := &metadata.Volume{
 		ID: v.ID, Name: v.Name, Geometry: v.Geometry, Quorum: v.Quorum, Created: v.Created, Deleting: v.Deleting, Unsaved: v.Unsaved,
@@ -28,7 +28,7 @@ func describe(v metadata.Volume) *metadata.Volume {
 	return d
 }
 
-// differs reports whether the change from a to b must be published to the store (K34).
+// differs reports whether a and b differ in a setting that is saved in the backup store (K34).
 func differs(a, b *metadata.Volume) bool {
 	sameOrigin := a.Origin == b.Origin || a.Origin != nil && b.Origin != nil && *a.Origin == *b.Origin
 	sameKeys := a.Keys == b.Keys || a.Keys != nil && b.Keys != nil && a.Keys.Equal(b.Keys)
@@ -50,14 +50,14 @@ func stateOf(v *metadata.Volume) record.State {
 // writable reports whether the gateway that opened v last may still write to it.
 func writable(v *metadata.Volume) bool { return v.State != metadata.Closed && !v.Keeper && !v.Deleting }
 
-// Inherited is what the cluster recorded about a volume's backup before there was a ledger.
+// Inherited is a volume's backup state in the form that older cluster versions kept it.
 type Inherited struct {
 	Pins      []metadata.Snapshot
 	Forgotten time.Time
 }
 
-// Inherit creates the record of a volume that existed before the ledger, or that was recovered from
-// its segments. The state of its backup is not known, so a check is due.
+// Inherit starts tracking the backup of a volume from an older cluster version, or of one whose
+// metadata was recovered from its segments. The backup's state is unknown, so a check is due.
 func (l *Ledger) Inherit(v metadata.Volume, old Inherited) {
 	l.Update(v)
 	e := l.entries[v.ID]
@@ -81,8 +81,8 @@ func (l *Ledger) Inherit(v metadata.Volume, old Inherited) {
 	l.reindex(e)
 }
 
-// discover returns a volume's record. For an unknown volume it creates one, in state Purged and due
-// for a check.
+// discover returns a volume's backup record. A volume that the cluster does not know is taken to be
+// permanently deleted, and gets a new record that is due for a check.
 func (l *Ledger) discover(id block.VolumeID) *entry {
 	e := l.entries[id]
 	if e == nil {
@@ -151,8 +151,8 @@ func (l *Ledger) applyVolumeChange(e *entry, before, now *metadata.Volume) {
 	}
 }
 
-// purge is called after the permanent deletion of a volume. The retention of the volume's last
-// state starts now (K36).
+// purge updates the backup record e after its volume was permanently deleted. The retention period
+// of the volume's last state starts now (K36).
 func (l *Ledger) purge(e *entry) {
 	e.OriginElsewhere = false
 	l.compactBy(e, l.expiryDate().Add(l.day()))
@@ -168,7 +168,7 @@ func (l *Ledger) purge(e *entry) {
 }
 
 // NextEpoch returns the epoch at which a volume is to be opened next, given its current epoch. The
-// result is above the epochs of all sessions and compactors, as older gateways require (K9).
+// result is above every epoch used to upload or compact its backup, as older gateways require (K9).
 func (l *Ledger) NextEpoch(id block.VolumeID, epoch block.VolumeEpoch) block.VolumeEpoch {
 	if e := l.entries[id]; e != nil {
 		epoch = max(epoch, e.Epoch)
@@ -176,8 +176,8 @@ func (l *Ledger) NextEpoch(id block.VolumeID, epoch block.VolumeEpoch) block.Vol
 	return epoch + 1
 }
 
-// Opened records that a gateway has opened the volume for writing (K33). legacy is set for an older
-// gateway, which does not register sessions.
+// Opened records that a gateway has opened the volume for writing (K33). legacy is set for a
+// gateway of an older release, which uploads without telling the metadata service.
 func (l *Ledger) Opened(id block.VolumeID, epoch block.VolumeEpoch, legacy bool) {
 	e := l.entries[id]
 	if e == nil {

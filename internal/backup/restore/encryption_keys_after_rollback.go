@@ -41,7 +41,8 @@ func (c *Client) openEncrypted(ctx context.Context, b Backup) (e encryptedBackup
 	return e, err
 }
 
-// encryptedPredecessors returns the encrypted backups whose snapshots are found under v's name.
+// encryptedPredecessors returns the encrypted backups of the volumes that v has replaced under the
+// same name, as in a rollback.
 func (c *Client) encryptedPredecessors(ctx context.Context, v metadata.Volume) (all []encryptedBackup, err error) {
 	at, err := c.locationOf(ctx, v)
 	if err != nil {

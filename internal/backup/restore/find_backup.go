@@ -47,7 +47,8 @@ func fallbackError(f view.Fault) error {
 	return block.Wrap(block.Corrupt, f.Err, "the newest manifest, %s, is unreadable, so an older one was used", f.Key)
 }
 
-// Open reads the history of a backup. It names the backup after its newest pack if it has no name yet.
+// Open reads the history of a backup. If b.Name is empty, it takes the volume name from that
+// history.
 func (c *Client) Open(ctx context.Context, b Backup) (Backup, error) {
 	h, err := view.Open(ctx, b.At)
 	if err != nil {
@@ -231,8 +232,8 @@ func (c *Client) named(ctx context.Context, name string) ([]Summary, error) {
 	return nil, block.Errorf(block.NotFound, "%s has no volume %s; it has %s", c.Store, name, abridged(append(slices.Compact(names), unnamed...), ", "))
 }
 
-// ancestors returns the volumes that b was restored from, directly or not, the nearest first and
-// without histories. Ancestors whose backups were deleted are left out.
+// ancestors returns the volume that b was restored from, that volume's own source, and so on,
+// nearest first. It does not open their histories, and omits those whose backups were deleted.
 func (c *Client) ancestors(ctx context.Context, b Backup) ([]Summary, error) {
 	var all []Summary
 	seen := map[block.VolumeID]bool{b.At.ID: true}

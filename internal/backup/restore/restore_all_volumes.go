@@ -37,7 +37,8 @@ type ClusterOptions struct {
 	Options
 	Cluster string    // its ID; needed if the store has several
 	Time    time.Time // zero: each volume's newest restore point
-	// Now means to use the newest restore points, because Time had not passed when the command began.
+	// Now selects the newest restore points. It is set if the requested time was not yet in the past
+	// when the command began.
 	Now         bool
 	SkipDeleted bool
 	Settings    bool // also apply the cluster's settings
@@ -217,7 +218,8 @@ func (r *clusterRestore) report(v *catalog.Volume, restored metadata.Volume, j *
 	}
 }
 
-// recreate restores volume v, unless it is skipped or already restored, which it notes in j.
+// recreate restores volume v. If v is skipped or was already restored, it notes that in the result
+// j.
 func (r *clusterRestore) recreate(ctx context.Context, v *catalog.Volume, j *ClusterVolume) (restored metadata.Volume, err error) {
 	p, err := r.point(ctx, v, j)
 	if err != nil || j.Skipped != "" {
@@ -334,9 +336,10 @@ func (r *clusterRestore) point(ctx context.Context, v *catalog.Volume, j *Cluste
 	return p, err
 }
 
-// beforeLoss returns the last restore point before writes that the store has lost, and a
-// description of what is missing. 'volume restore' refuses such a time, but after a disaster an
-// older state is better than no volume. lost is empty if there is no such point.
+// beforeLoss handles a requested time whose packs the store has lost. It returns the last restore
+// point before the loss, and a description of what is missing, or "" if there is no such point.
+// 'volume restore' refuses such a time, but after a disaster an older state is better than no
+// volume.
 func (r *clusterRestore) beforeLoss(ctx context.Context, b Backup) (p Point, lost string) {
 	last, err := b.History.Last()
 	p = Point{Backup: b, Moment: last}

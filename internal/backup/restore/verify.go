@@ -25,7 +25,7 @@ type Verified struct {
 	Bytes block.ByteCount
 	// Faults are the objects that are damaged or missing, sorted by key.
 	Faults []view.Fault
-	// Snapshots are the snapshots that are damaged or name a point that the history lacks.
+	// Snapshots lists those that are damaged, or whose restore point is missing from the backup.
 	Snapshots []SnapshotFault
 }
 
@@ -70,8 +70,8 @@ func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress)
 	if err != nil {
 		return Verified{}, err
 	}
-	// Read the snapshots and the record first, so that the history includes every point that they
-	// name.
+	// Read the snapshots and the cluster's record of the backup before the history. Otherwise they
+	// could name a restore point that was uploaded in between, which would look lost.
 	names, damaged := b.At.Names(ctx)
 	if damaged != nil && !errors.Is(damaged, block.Corrupt) {
 		return Verified{}, damaged
@@ -128,9 +128,9 @@ func (c *Client) Verify(ctx context.Context, nameOrID string, progress Progress)
 	return v, nil
 }
 
-// missingHead returns a fault if the history ends before the last restore point that the cluster
-// committed as stored, although nothing in the store shows a loss. r was read before the history,
-// and may be nil.
+// missingHead detects the loss of the newest packs, which leaves no trace in the store. It returns
+// a fault if the history ends before the last restore point in r, the cluster's record of the
+// backup. r must have been read before the history, and may be nil.
 func missingHead(b Backup, r *tracked) view.Fault {
 	if r == nil || r.OwesAdoption() || b.History.Lost().Err != nil {
 		return view.Fault{}

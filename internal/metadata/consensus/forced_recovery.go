@@ -111,7 +111,8 @@ func (rc *recovery) withStore(do func() error) error {
 	return errors.Join(do(), store.Close())
 }
 
-// recoverExisting is the part of run for a directory that already has an identity.
+// recoverExisting performs the forced recovery, if needed, on a data directory that was used
+// before.
 func (rc *recovery) recoverExisting(ctx context.Context) error {
 	if err := rc.local.checkLostHistory(); err != nil {
 		return err
@@ -161,8 +162,8 @@ func (rc *recovery) checkNewest(ctx context.Context, end metadata.Position, whol
 	return err
 }
 
-// loadFromDaemons adds what the segment daemons know to the state. It returns their cluster id and the
-// highest committed position that any caller has seen.
+// loadFromDaemons rebuilds lost metadata from what the segment daemons report. It returns their
+// cluster id and the highest committed Raft position that any daemon or client has seen.
 func (rc *recovery) loadFromDaemons(ctx context.Context) (block.ClusterID, metadata.Position, error) {
 	c, err := rc.takeInventory(ctx, newInventory(rc.cfg.ID, rc.id.cluster, true, rc.cfg.Lost), *rc.cfg.AcceptOlder)
 	if err != nil {
@@ -271,9 +272,9 @@ func otherMemberAlive(member, at string) error {
 			"and keep its directory", member, at)
 }
 
-// takeInventory runs a temporary API server that collects the segment daemons' reports in c. The
-// metadata state determines which daemons to wait for. Error kinds: Mismatch: a caller has seen a
-// committed Raft position beyond known; Held: another member is back; Unavailable: ctx is done.
+// takeInventory runs a temporary API server that collects, in c, the reports of the segment daemons
+// that the metadata lists. Error kinds: Mismatch (a daemon or client has seen a later committed
+// Raft position than the given one), Held (another member is back), Unavailable (ctx is done).
 func (rc *recovery) takeInventory(ctx context.Context, c *inventory, known metadata.Position) (*inventory, error) {
 	api, err := listen(rc.cfg.Listen)
 	if err != nil {

@@ -216,8 +216,8 @@ func (f *FSM) RequireLevel(what string, least uint32) error {
 // Observer is notified of an FSM's changes, and supplies the timestamps for its commands. Its
 // methods are called with the FSM's lock held.
 type Observer interface {
-	// DescriptorsChanged is called, on every member, with the volumes whose segment descriptors a
-	// command has made out of date.
+	// DescriptorsChanged is called, on every member, with the volumes whose metadata a command has
+	// changed, so that the copy of it that each segment stores is out of date.
 	DescriptorsChanged(...block.VolumeID)
 	// ClusterTime returns the wall-clock time to put into a command. The argument (the backup
 	// records) may be nil.

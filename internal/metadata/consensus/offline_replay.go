@@ -9,10 +9,10 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// readRoster reads from the directory which segment daemons and members the vote gate must hear
-// from. Raft applies the log only once it has learned the commit index, so readRoster replays the
-// directory into a separate state. An entry that cannot be applied ends the replay; Raft will reach
-// that entry too, and report it. Error kind: Corrupt.
+// readRoster reads from the data directory which segment daemons and members this member must hear
+// from before it votes (see voteGate). Raft applies the log only once it has learned the commit
+// index, so readRoster replays it into a separate state. An entry that cannot be applied ends the
+// replay; Raft will reach that entry too, and report it. Error kind: Corrupt.
 func readRoster(self metadata.MemberID, logs raft.LogStore, snapshots raft.SnapshotStore) (roster, error) {
 	r := roster{nodes: make(map[block.DiskID]*reporter), others: make(map[metadata.MemberID]*peerMember)}
 	f, found, err := replay(logs, snapshots)

@@ -46,8 +46,8 @@ func (ld *Leader) ChangeAccess(ctx context.Context, req *pb.ChangeAccessRequest)
 	return r.Volume, err
 }
 
-// checkNoClientCutOff refuses a change that would cut off clients that are using the volume, or that are
-// waiting for a gateway with their cached state intact. Error kinds: Held; Invalid; NoSpace; errors
+// checkNoClientCutOff refuses a change of the access list that would lock out a client that is
+// using the volume, or is waiting to reconnect to it. Error kinds: Held; Invalid; NoSpace; errors
 // from waiting for the gateway.
 func (ld *Leader) checkNoClientCutOff(ctx context.Context, v metadata.Volume, change metadata.AccessChange) error {
 	list, err := v.Access.With(change)
@@ -140,8 +140,8 @@ func (m *memory) gatewayWithoutLists(v metadata.Volume) string {
 	return string(v.Gateway)
 }
 
-// idleWithRevocation returns the volumes that have no active gateway, and a revocation of access
-// that is not enforced yet. Each gets a repair worker, which fences the old gateway by opening the
+// idleWithRevocation returns the volumes whose gateway has gone quiet, but may still serve a client
+// whose access was revoked. Each gets a repair worker, which fences that gateway by opening the
 // volume. That works even if all segment daemons are too old to take explicit fence requests.
 func idleWithRevocation(volumes []repair.Volume) (all []block.VolumeID) {
 	for i := range volumes {

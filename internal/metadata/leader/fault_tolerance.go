@@ -49,8 +49,8 @@ type unhealthy struct {
 }
 
 // lacking returns the groups of a volume that have copies which are up but lack writes. It prefers
-// the gateway's report to the segment daemons'. That is the most accurate, although the gateway
-// does not know which nodes are in maintenance.
+// the gateway's report, which is more accurate than the segment daemons' reports, although the
+// gateway does not know which nodes are in maintenance.
 func (bad *unhealthy) lacking(v *repair.Volume) map[block.PGIndex]metadata.Lack {
 	if v.Told {
 		return v.Lacking

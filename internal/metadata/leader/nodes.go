@@ -62,8 +62,8 @@ func (ld *Leader) RegisterNode(ctx context.Context, r metadata.NodeRegistration)
 }
 
 // precedingSession returns the id of the node's last committed session (one run of its daemon), if
-// the registering daemon's data directory lists it as a former session. The registration is
-// conditional on that id, so it is rejected if another run of the daemon is admitted first.
+// the daemon that is now registering has that session recorded on its disk. The registration
+// commits only if that session is still the last, so it fails if another process registers first.
 func (ld *Leader) precedingSession(r metadata.NodeRegistration) (session []byte) {
 	ld.fsm.View(func(st *state.State) {
 		if past, known, err := st.Past(r); err == nil && known && slices.Contains(r.Former, past.Session) {
@@ -112,7 +112,7 @@ func (ld *Leader) checkPast(ctx context.Context, r metadata.NodeRegistration) (*
 	return &pb.RegisterNodeReply{Take: uint64(past.Boot) + 1, Older: why}, nil
 }
 
-// Heartbeat records a node's heartbeat and returns the node's orders.
+// Heartbeat records a node's heartbeat, and replies with what the node is to do next.
 func (ld *Leader) Heartbeat(ctx context.Context, h metadata.Heartbeat) (*pb.HeartbeatReply, error) {
 	node, err := ld.senderOf(h)
 	if err != nil {

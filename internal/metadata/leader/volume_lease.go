@@ -258,7 +258,8 @@ func (p pulls) estimated(s *memory, unhealthy []metadata.SegmentHealth) []metada
 	return all
 }
 
-// repairVolumes returns volumes together with their gateways' reports about their copies.
+// repairVolumes builds the repair planner's input: each volume, with the incomplete copies that its
+// gateway has reported.
 func (m *memory) repairVolumes(volumes []metadata.Volume) []repair.Volume {
 	m.mu.Lock()
 	defer m.mu.Unlock()

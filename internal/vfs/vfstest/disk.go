@@ -48,7 +48,6 @@ func OnExt4() Disk {
 	return onExt4{root}
 }
 
-// onExt4 is a Disk that resolves all names relative to root.
 type onExt4 struct{ root string }
 
 func (d onExt4) at(name string) string { return filepath.Join(d.root, name) }

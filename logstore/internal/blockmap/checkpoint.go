@@ -22,16 +22,17 @@ type SavedLeaf struct {
 	More   int // number of identical leaves without blocks that follow this one
 }
 
-// Blocks is a snapshot of a leaf's blocks. It does not change while it is frozen.
+// Blocks is a snapshot of the block locations and checksums in one index leaf (a 2 MiB range). It
+// does not change while a checkpoint is writing it.
 type Blocks struct {
 	blocks []entry
 	rest   Location
 }
 
-// Freeze starts a checkpoint of t. It calls fn for each leaf in ascending order, but only once for
-// a run of identical leaves. fn also gets the blocks to write if the leaf is dirty, or if again
-// asks for its saved copy to be rewritten. Such a leaf becomes clean and copy-on-write, and the
-// caller must later call Thaw, Keep or Spoil for it.
+// Freeze starts a checkpoint of the index t. It calls fn for each leaf (a 2 MiB range) in ascending
+// order, but only once for consecutive identical leaves. fn also gets the blocks to write if the
+// leaf is dirty, or if the first callback asks for its saved copy to be rewritten. Such a leaf
+// becomes clean and copy-on-write, and the caller must later call Thaw, Keep or Spoil for it.
 func (t *Settled) Freeze(again func(Saved) bool, fn func(SavedLeaf, *Blocks)) {
 	t.table.runs(func(no, more int, l *leaf) {
 		s := SavedLeaf{No: no, MaxLSN: l.maxLSN, Saved: l.saved, More: more}
@@ -53,8 +54,8 @@ func (t *Settled) Freeze(again func(Saved) bool, fn func(SavedLeaf, *Blocks)) {
 	})
 }
 
-// frozen returns the leaf numbered no if it is unchanged since a checkpoint took the snapshot b of
-// its blocks. Otherwise it returns nil.
+// frozen returns the index leaf with the given number if it is unchanged since a checkpoint took
+// the snapshot b of its blocks. Otherwise it returns nil.
 func (t *Settled) frozen(no int, b *Blocks) *leaf {
 	l := t.table.find(no)
 	if b == nil || l == nil || len(l.blocks) == 0 || &l.blocks[0] != &b.blocks[0] {
@@ -70,7 +71,7 @@ func (t *Settled) Thaw(no int, b *Blocks) {
 	}
 }
 
-// Keep records where a checkpoint has saved leaf number no, once the checkpoint is durable.
+// Keep records where a checkpoint has saved the given index leaf, once the checkpoint is durable.
 func (t *Settled) Keep(no int, at Saved) {
 	if l := t.table.find(no); l != nil && len(l.blocks) > 0 {
 		l.saved = at
@@ -117,7 +118,7 @@ func (b *Blocks) Encode(p []byte) block.Sum {
 	return block.Checksum(p)
 }
 
-// Restore creates the leaves that s describes. Load adds their blocks.
+// Restore creates the index leaves that the checkpoint entry s describes. Load adds their blocks.
 func (t *Settled) Restore(s SavedLeaf) {
 	for no, end := s.No, s.No+s.More+1; no < end; {
 		if no%pageLeaves == 0 && end-no >= pageLeaves {

@@ -58,7 +58,7 @@ func (s *Store) checkPresent(top string) error {
 		"If a file system was mounted over it, copy the hidden backup to that file system. To start a new backup there, create the directory", folder)
 }
 
-// Begin durably creates a top-level directory.
+// Begin durably creates the directory top, which holds one cluster's objects, in the store's root.
 func (s *Store) Begin(top string) error {
 	return failure(s.makeDir(top, top), "creating %s", s.path(objstore.Key(top)))
 }

@@ -31,7 +31,6 @@ type limiter struct {
 	byVolume  map[string]*queue
 }
 
-// queue holds one volume's waiting PUTs, oldest first.
 type queue struct {
 	volume string
 	slots  []*slot
