@@ -192,7 +192,6 @@ func (r sharedDiskRegistry) Heartbeat(ctx context.Context, rep segmentd.Report) 
 	return r.Registry.Heartbeat(ctx, rep)
 }
 
-// ensureVolume creates the volume that dev serves, unless it already exists.
 func ensureVolume(ctx context.Context, client *metadata.Client, name string, size, pgSize block.ByteCount) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

@@ -100,7 +100,6 @@ func newPassphrase(c *cli.Context) holder.Ask {
 	}
 }
 
-// existingPassphrase returns a function that prompts for an existing passphrase.
 func existingPassphrase(c *cli.Context) holder.Ask {
 	return func() (string, error) { return promptSecret(c, "Passphrase for the volume's keys") }
 }

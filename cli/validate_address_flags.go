@@ -74,7 +74,6 @@ func splitHostPort(what, text, sample string) (host, port string, err error) {
 	return "", "", block.Errorf(block.Invalid, "%s %q is not HOST:PORT: %s", what, text, addressHint(text, sample))
 }
 
-// addressHint returns a hint on how to correct a malformed address.
 func addressHint(text, sample string) string {
 	if _, rest, url := strings.Cut(text, "://"); url {
 		rest, _, _ = strings.Cut(rest, "/")

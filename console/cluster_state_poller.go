@@ -78,7 +78,6 @@ func (w *poller) run(ctx context.Context) {
 	}
 }
 
-// due returns the time until the next poll.
 func (w *poller) due() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -111,8 +110,8 @@ func (w *poller) view(ctx context.Context, at *url.URL) (known *page.Known, next
 	return w.withMaps(ctx, known, at.Path), next
 }
 
-// withMaps fetches the volume heat maps that the page at path needs and that known lacks, because
-// polling fetches them only for recently viewed pages. It returns the updated cluster state.
+// withMaps fetches the heat maps (per-group states of a volume) that the page at path needs and
+// that are not cached yet, as on its first view. It returns the updated cluster state.
 func (w *poller) withMaps(ctx context.Context, known *page.Known, path string) *page.Known {
 	lacks := func(k *page.Known) []block.VolumeID {
 		if k.Silence != "" {

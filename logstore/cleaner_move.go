@@ -14,7 +14,7 @@ const (
 	moveSpan = 256
 	// readAhead is the number of reads that the cleaner keeps in flight.
 	readAhead = 3
-	// moveGap is the longest range of dead pages that one read spans.
+	// moveGap is the most pages of garbage that the cleaner reads through to merge two reads.
 	moveGap = 16
 )
 
@@ -50,7 +50,7 @@ func (c *cleaner) clean(f *logFile, stop <-chan struct{}) (*survey, error) {
 	return v, c.copyTombstones(v, f)
 }
 
-// gainOf returns how many bytes of f are freed per moved block.
+// gainOf returns the bytes that cleaning log file f frees, per live block that must be moved.
 func gainOf(moves []move, f *logFile) float64 {
 	n := float64(blocksOf(moves))
 	return max(0, float64(f.header.Pages)-n) * format.PageSize / max(n, 1)
@@ -63,7 +63,7 @@ func blocksOf(moves []move) (n int) {
 	return n
 }
 
-// mergeableMoves returns how many of the first moves can be read in one call.
+// mergeableMoves returns how many leading block ranges are close enough to share one disk read.
 func mergeableMoves(moves []move) int {
 	first := moves[0].at
 	end := first
@@ -109,7 +109,7 @@ func (m *mover) release() {
 	m.out.Release()
 }
 
-// moveRead is a group of nearby moves whose blocks are read in one call.
+// moveRead is one disk read by the cleaner, which covers several nearby ranges of live blocks.
 type moveRead struct {
 	moves []move
 	buf   *slab.Buffer
@@ -185,7 +185,7 @@ func (m *mover) readEachBlock(moves []move, buf []byte) error {
 	return nil
 }
 
-// moveVerified adds the blocks of mv that match their checksums to the cleaner's output.
+// moveVerified copies the live blocks of mv to the cleaner's new file, unless their checksums fail.
 func (m *mover) moveVerified(mv *move, p []byte) error {
 	from := 0
 	for i := range mv.count {

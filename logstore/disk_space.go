@@ -72,7 +72,7 @@ type Space struct {
 	// Reserved is kept for the cleaner and for records without payload, such as trims. It is the last
 	// few free log files, plus the file that the cleaner is moving blocks into.
 	Reserved block.ByteCount
-	// Free can be written without cleaning.
+	// Free is the space that can be written before the cleaner has to reclaim any.
 	Free block.ByteCount
 	// Room reports whether another whole log file is available for records with payload. A nonzero
 	// Free does not imply that, because Free includes the unused ends of files.
@@ -80,8 +80,8 @@ type Space struct {
 	Level SpaceLevel
 	// PlaceUpTo is the percentage of live bytes up to which new segments are accepted.
 	PlaceUpTo int
-	// IndexLimit is Config.IndexLimit. Crowded is set if Level is due to the memory of the indexes,
-	// not to the bytes on the disk.
+	// IndexLimit is the memory limit for the block indexes (Config.IndexLimit). Crowded is set if the
+	// store counts as this full (Level) because of index memory, not disk space.
 	IndexLimit block.ByteCount
 	Crowded    bool
 }
@@ -93,7 +93,7 @@ const (
 	fullLowest = 85 // percent; the lowest limit, however few files there are
 )
 
-// bytes returns the live bytes at which level l starts, for a usable capacity and file size.
+// bytes returns the amount of live data at which a store reaches fullness level l.
 func (s *spaceLimits) bytes(l SpaceLevel, usable, file block.ByteCount) block.ByteCount {
 	limit := usable * s[l] / 100
 	if l == SpaceFull {
@@ -102,7 +102,7 @@ func (s *spaceLimits) bytes(l SpaceLevel, usable, file block.ByteCount) block.By
 	return limit
 }
 
-// levelOf returns the level of s, given its previous level and the file size.
+// levelOf returns how full the store is. It needs the previous level for hysteresis.
 func (s *Space) levelOf(was SpaceLevel, file block.ByteCount, limits spaceLimits) SpaceLevel {
 	usable := s.Capacity - min(s.Capacity, s.Reserved)
 	for l := SpaceFull; l > SpaceOK; l-- {
@@ -117,8 +117,8 @@ func (s *Space) levelOf(was SpaceLevel, file block.ByteCount, limits spaceLimits
 	return SpaceOK
 }
 
-// applyIndexLimit raises the level of s to the one that the indexes' memory use calls for. was is
-// the previous level. Overwrites take no more index memory, and trims release it.
+// applyIndexLimit raises s.Level if the block indexes are closer to their memory limit than the
+// disk is to being full. Overwrites take no more index memory, and trims release it.
 func (s *Space) applyIndexLimit(was SpaceLevel, index, limit block.ByteCount, limits spaceLimits) {
 	s.IndexLimit = limit
 	for l := SpaceFull; limit > 0 && l > s.Level; l-- {
@@ -252,8 +252,8 @@ func (a *indexAccounts) Weigh(now block.ByteCount) {
 	}
 }
 
-// recount recomputes all counts from the indexes, which must not be in use. It returns the missing
-// files that the indexes still point into.
+// recount recomputes each log file's count of live blocks from the indexes, which must not be in
+// use. It returns the missing files that the indexes still point into.
 func (o opener) recount() (gone map[format.FileSeq]bool) {
 	gone = make(map[format.FileSeq]bool)
 	for _, f := range o.store.files.Load().all {

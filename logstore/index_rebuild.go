@@ -106,7 +106,7 @@ func (o opener) firstPass(hot, cold []foundFile) (*rebuild, error) {
 
 func (b *rebuild) parts() []foundFile { return slices.Concat(b.hot, b.cold) }
 
-// overran reports whether the rebuild accepted batches beyond the logged end of some file.
+// overran reports whether the rebuild read past a file's true end, as given by a later record.
 func (b *rebuild) overran() bool {
 	return slices.ContainsFunc(b.parts(), func(p foundFile) bool {
 		end, ok := b.freed.ends[p.seq]
@@ -187,7 +187,8 @@ func (m *rebuiltSegment) settleOpens() {
 	m.opens = kept
 }
 
-// abandon undoes the rebuild, so that r can replay the log in order. r keeps the files' ends.
+// abandon undoes the index rebuild, so that r can replay the log in order. It passes r the end
+// positions that it found for the log files.
 func (b *rebuild) abandon(r *replay) {
 	for _, p := range b.parts() {
 		if p.file != nil {
@@ -197,7 +198,7 @@ func (b *rebuild) abandon(r *replay) {
 	r.freed.ends = b.freed.ends
 }
 
-// handOver passes the rebuilt segments to r, whose install method installs them in the store.
+// handOver passes the segments, with their rebuilt indexes, to r, which adds them to the store.
 func (b *rebuild) handOver(r *replay) {
 	for seg, m := range b.segs {
 		r.segs[seg], r.byID[m.g.id] = m.g, m.g
@@ -211,10 +212,12 @@ func (b *rebuild) handOver(r *replay) {
 // freedFiles collects what the log says about the files that the cleaner has freed.
 type freedFiles struct {
 	files map[format.FileSeq]bool
-	// ends says where a file ended, if the next file, whose header recorded that, was freed.
+	// ends holds the last page of each log file whose successor was freed. Normally the successor's
+	// header records that page.
 	ends map[format.FileSeq]format.PageNo
 	cold format.BatchSeq // the batch that the cold log must reach
-	// When the cleaner last freed a file, remain log files numbered up to top were left.
+	// As of the cleaner's last freeing of a log file: top is the highest file number, and remain is
+	// how many files existed.
 	top    format.FileSeq
 	remain int
 }
@@ -229,7 +232,7 @@ func (f *freedFiles) add(d *format.Descriptor) {
 	f.top, f.remain = format.FileSeq(d.Prev), int(d.Count)
 }
 
-// missing returns how many of the files that must exist are not in parts.
+// missing returns how many log files are absent from parts although the cleaner did not free them.
 func (f *freedFiles) missing(parts []foundFile) int {
 	n := f.remain
 	for _, p := range parts {
@@ -331,7 +334,6 @@ func (o opener) rebuildSummary() (sum Rebuilt) {
 // hot log to find each segment's latest configuration and floor (oldest readable LSN).
 type firstPassVisitor struct{ *rebuild }
 
-// file discards what an earlier pass found in f.
 func (o firstPassVisitor) file(f *logFile, _ int) error {
 	opener{o.store}.resetFile(f)
 	return nil
@@ -422,7 +424,7 @@ func (o firstPassVisitor) config(m *rebuiltSegment, rec replayed) error {
 	return nil
 }
 
-// resetFile discards what a walk has found in f.
+// resetFile forgets what a scan of the log has learned about f, so that f can be scanned again.
 func (o opener) resetFile(f *logFile) {
 	f.end.Store(format.HeaderCopies)
 	o.store.spans.forget(f.header.Seq)
@@ -506,7 +508,7 @@ func (m *rebuiltSegment) addRecent(d *format.Descriptor, sums []block.Sum, loc f
 	}
 }
 
-// relocate applies a move by the cleaner (a RELOC record) to the record's blocks.
+// relocate updates where the record's blocks are, after the cleaner moved them (a RELOC record).
 func (f *partialRecord) relocate(d *format.Descriptor, sums []block.Sum, to format.Location) {
 	for i, sum := range sums {
 		b, from := block.Index(d.Block)+block.Index(i), d.Source.Plus(i)

@@ -197,8 +197,8 @@ func (o opener) noteLost(gone map[format.FileSeq]bool) {
 	}
 }
 
-// noteLostLocked adds the blocks in missing files to the segment's bad blocks, up to maxBad. Once
-// none is left, it forgets the files, since no new record can point into them.
+// noteLostLocked marks up to maxBad of the segment's blocks in missing log files as damaged. Once
+// all are repaired, it stops tracking those files, since no new record can point into them.
 func (g *Segment) noteLostLocked() {
 	if g.mu.gone == nil {
 		return

@@ -86,7 +86,7 @@ type Timed interface {
 // the client.
 type Attended interface {
 	Device
-	// Attend is called once, before the first request.
+	// Attend gives the device a handle to its client. It is called once, before the first request.
 	Attend(p Peer)
 }
 
@@ -95,8 +95,8 @@ type Peer interface {
 	// Lives reports whether the machine is alive. It blocks until that is known, which takes up to
 	// a second for a live machine, and three for a dead one.
 	Lives() bool
-	// Silent reports whether the machine has closed the connection, or has sent nothing for so long
-	// that it is presumed dead.
+	// Silent reports whether the client's host has closed the connection, or has sent nothing for so
+	// long that it is presumed dead.
 	Silent() bool
 	// Expel closes the connection, as if its device had been lost. It does not wait. The call to
 	// Device.Close signals that none of the connection's requests are still in flight.

@@ -42,7 +42,6 @@ func (c *conn) replySimple(t *task, e Errno, data []byte) {
 	_ = c.w.Queue(head[:], data, t)
 }
 
-// replyData queues the reply to a successful read.
 func (c *conn) replyData(t *task) {
 	var data []byte
 	if t.req.Data != nil {
@@ -70,7 +69,6 @@ func (c *conn) replyData(t *task) {
 	_ = c.w.Queue(head, data, t)
 }
 
-// byteRange is a byte range within a read's data.
 type byteRange struct{ start, end int }
 
 // findHoles stores in t.holes the zero ranges of a read that are long enough to send as NBD hole

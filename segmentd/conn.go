@@ -47,7 +47,6 @@ type conn struct {
 	tasks sync.WaitGroup
 }
 
-// serve handles one connection until it closes.
 func (s *Server) serve(from *client) {
 	nc := from.Conn
 	defer s.clients.untrack(nc)
@@ -247,8 +246,9 @@ func (c *conn) refuseNotFound(tag wire.Tag, id *wire.Identity) {
 	c.refuse(tag, block.Errorf(block.NotFound, "segment %v is not on node %s", id.Segment, c.s.id.Node))
 }
 
-// admit returns the segment that id addresses, if the check in rule accepts the message. Otherwise
-// it sends a refusal and returns nil. admit itself does not modify the segment.
+// admit looks up the segment that a message addresses, and checks the message with the given
+// function. If either step fails, it sends a refusal and returns nil. It does not modify the
+// segment.
 func (c *conn) admit(tag wire.Tag, id *wire.Identity, rule func(*segment.Core, *wire.Identity) *wire.Refuse) *replica {
 	rep, ok := c.s.segments.find(id.Segment)
 	if !ok {

@@ -202,7 +202,6 @@ func (s *Server) repeat(first, every time.Duration, woken <-chan struct{}, work 
 	}
 }
 
-// wake signals ch without blocking. It does nothing if a signal is already pending.
 func wake(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

@@ -26,9 +26,9 @@ const procsPerAckReader = 4
 // small enough that the write does not wait while a hundred other connections are read.
 const maxConnsPerBatch = 8
 
-// ackReader reads the replies from the record connections of many links in a single goroutine. The
-// six acks for a write arrive at almost the same time, so the effects of all available acks are
-// carried out in one batch. See docs/reference/performance.md.
+// ackReader is a goroutine that reads write acks from the connections to many segment daemons. The
+// six acks for a write arrive at almost the same time, so it processes all available acks in one
+// batch. See docs/reference/performance.md.
 type ackReader struct {
 	set *pollset.Set
 
@@ -156,7 +156,6 @@ func (a *ackReader) fetch(b *outbox, key pollset.Key) {
 	}
 }
 
-// fetch reads once and processes the complete frames.
 func (s *ackStream) fetch(b *outbox) error {
 	s.l.fetches.Add(1)
 	if err := s.r.Fetch(); err != nil {
@@ -168,7 +167,6 @@ func (s *ackStream) fetch(b *outbox) error {
 	return s.handleFrames(b)
 }
 
-// handleFrames passes each buffered reply to the state machine of its group.
 func (s *ackStream) handleFrames(b *outbox) error {
 	for {
 		h, meta, whole, err := s.r.Whole()
@@ -208,7 +206,7 @@ func (s *ackStream) handleFrame(b *outbox, h wire.Header, meta []byte) error {
 	return nil
 }
 
-// ackReader returns the ackReader for the next link. Error kinds: Unavailable, Closed.
+// ackReader assigns a goroutine to read a new connection's acks. Error kinds: Unavailable, Closed.
 func (p *Pool) ackReader() (*ackReader, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -241,7 +239,7 @@ func (p *Pool) stopAckReaders() {
 // their daemon is full (L1). They are then served in turn. While the connection has room, senders
 // only read the busy flag: they take no lock and wake no goroutine.
 type waitList struct {
-	// busy is set from when a segment is queued until all queued segments have been served.
+	// busy is set while any segment is waiting for room on the connection, or being served.
 	busy atomic.Bool
 	wake chan struct{} // signaled when a waiting member may be able to send
 
@@ -260,7 +258,7 @@ func (w *waitList) add(r *route) {
 	w.signal()
 }
 
-// signal wakes serveTurns if any member is waiting. It never blocks.
+// signal wakes the goroutine that sends for the waiting segments, if any wait. It never blocks.
 func (w *waitList) signal() {
 	if w.busy.Load() {
 		signal(w.wake)
@@ -304,7 +302,7 @@ func (l *link) serveTurns(o *recordConn, stop <-chan struct{}) {
 	}
 }
 
-// turn lets member m send up to allowance bytes over l, and returns how many it sent.
+// turn sends up to allowance bytes of queued records to copy m over l, and returns the bytes sent.
 func (g *group) turn(b *outbox, l *link, m quorum.Member, allowance block.ByteCount) block.ByteCount {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -317,8 +315,8 @@ func (g *group) turn(b *outbox, l *link, m quorum.Member, allowance block.ByteCo
 	return sent
 }
 
-// awaitTurnsLocked queues members for a turn to send on their connections, which are full. It skips a
-// member whose connection has closed (a pg.Down input will reset it) or that has left the group.
+// awaitTurnsLocked queues the given copies to wait for room on their full connections. It skips a
+// copy that has left the group, or whose connection has closed (a pg.Down event will reset it).
 func (g *group) awaitTurnsLocked(members quorum.Votes) {
 	for m, l := range g.membership.Load().links {
 		if !members.Has(quorum.Member(m)) {

@@ -20,7 +20,7 @@ type Archive interface {
 	Opened(t *Tap) Backup
 }
 
-// Backup is an Archive's state for one volume. Its methods never wait for a backup store.
+// Backup is the running backup of one open volume. Its methods never wait for a backup store.
 type Backup interface {
 	// Last hands the backup the volume's final records. It is called before the volume is closed, when
 	// no request is in flight.
@@ -56,8 +56,8 @@ type Tap struct {
 	ended, interrupted atomic.Bool
 }
 
-// Begin turns the backup on: groups created from now on keep their committed records in memory for
-// it. If End was called earlier, the caller must also call Keep for each existing group.
+// Begin turns the backup on: groups created from now on hold their committed records in memory
+// until the backup takes them. After an earlier End, also call Keep for each existing group.
 func (t *Tap) Begin() { t.ended.Store(false) }
 
 // Again reports whether the backup has been interrupted since the volume was opened.
@@ -88,8 +88,8 @@ func (t *Tap) ForgetOrigin(ctx context.Context) error {
 	return t.v.cfg.Metadata.ForgetOrigin(ctx, t.v.info.ID, t.v.epoch)
 }
 
-// Oldest reports the epoch of the backup's oldest restore point, so that unneeded data keys can be
-// dropped.
+// Oldest tells the metadata service the volume epoch of the backup's oldest restore point, so that
+// it can drop the encryption keys that only older data used.
 func (t *Tap) Oldest(ctx context.Context, epoch block.VolumeEpoch) error {
 	if epoch == 0 { // a clone's first restore point precedes every key change, so all keys are needed
 		return nil
@@ -108,7 +108,7 @@ func (t *Tap) Cluster() block.ClusterID { return t.v.cfg.Pool.cfg.Cluster }
 type Cut struct {
 	Now  pg.Time // the gateway's clock
 	Wall time.Time
-	// UpTo is the last LSN issued. It covers every write acknowledged before the time in Now.
+	// UpTo is the last LSN issued. It covers every write acknowledged before this position was taken.
 	UpTo block.LSN
 	Size block.ByteCount
 	// Origin is the restore point that holds the data that the volume has not copied yet. It is nil
@@ -148,7 +148,7 @@ func (t *Tap) Forget(ctx context.Context, before time.Time) ([]metadata.Snapshot
 }
 
 // Sleep blocks until there may be records to back up, done is closed, or Wake is called. It returns
-// at once if busy reports other work, so that a wake-up just before the call is not lost.
+// at once if the callback reports pending work, so that a wake-up just before the call is not lost.
 func (t *Tap) Sleep(done <-chan struct{}, busy func() bool) {
 	t.idle.sleep(done, func() bool { return t.v.activeRings.Load() > 0 || busy() })
 }
@@ -160,17 +160,17 @@ func (t *Tap) Wake() {
 	}
 }
 
-// endBackup tells the backup that the volume is closed or fenced. Only the first call has an
-// effect.
+// endBackup tells the backup, once, that the volume is closed or fenced. The argument is true if
+// this gateway owned the volume to the end.
 func (v *Volume) endBackup(had bool) {
 	if v.backup != nil && v.tap.closed.CompareAndSwap(false, true) {
 		v.backup.Over(had)
 	}
 }
 
-// Groups calls visit for each existing group. If the group is open, end is the LSN at which its log
-// ended when this gateway opened it. If busy is set, Groups visits only the groups that may have
-// records for the backup.
+// Groups calls visit for each existing group or, if busy is set, only for those that may have
+// records to back up. For an open group, the argument end is the last LSN from before this gateway
+// opened it.
 func (t *Tap) Groups(busy bool, visit func(i block.PGIndex, open bool, end block.LSN)) {
 	t.v.groups.each(func(g *group) {
 		if busy && !g.ringActive.Load() {
@@ -203,8 +203,8 @@ func (r *Records) Release() {
 // that lock.
 const maxTakeRecords = 1024
 
-// Take returns a group's committed records in (after, upTo] from the gateway's memory. linked is
-// false if they are no longer there. more is true if further records remain.
+// Take returns a group's committed records with LSNs in (after, upTo] from the gateway's memory.
+// The result linked is false if they were evicted, and the result more is true if others remain.
 func (t *Tap) Take(i block.PGIndex, after, upTo block.LSN) (r Records, more, linked bool) {
 	r = Records{After: after, UpTo: after}
 	g := t.v.groups.get(i)
@@ -358,7 +358,6 @@ func (t *Tap) Changed(ctx context.Context, i block.PGIndex, after block.LSN) (le
 	}
 }
 
-// readResult receives the result of a read for the backup.
 type readResult chan error
 
 func (r readResult) pieceDone(_ *outbox, err error) { r <- err }

@@ -87,9 +87,9 @@ func (v *Volume) incompleteGroups() *metadata.Lacking {
 	return l
 }
 
-// worstGroups picks the groups to report as degraded, up to the limit most, preferring those with
-// the most incomplete copies. The groups in without lack only copies in a failed zone that they no
-// longer use (R29). They come last, so that they do not crowd out groups that need action.
+// worstGroups picks a limited number of groups to report as degraded, preferring those with the
+// most incomplete copies. The second list holds groups that lack only the copies in a dropped zone
+// (R29). They come last, so that they do not crowd out groups that need action.
 func worstGroups(groups, without []metadata.GroupLack, most int) (_ []metadata.GroupLack, more bool) {
 	if len(groups) > most {
 		slices.SortStableFunc(groups, func(a, b metadata.GroupLack) int { return bits.OnesCount32(b.Copies) - bits.OnesCount32(a.Copies) })
@@ -102,8 +102,9 @@ func worstGroups(groups, without []metadata.GroupLack, most int) (_ []metadata.G
 // expected, because they join one after the other.
 const joinGrace = 3 * time.Second
 
-// incompleteCopies returns the group's incomplete copies: all of them until the group is open. out is a
-// bit mask of the copies that the group runs without, because their zone was lost (R29).
+// incompleteCopies returns the copies that may lack acknowledged writes: all, until the group is
+// open. The second result is a bit mask of the copies that it ignores because their zone was lost
+// (R29).
 func (g *group) incompleteCopies() (l metadata.Lack, out uint32) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

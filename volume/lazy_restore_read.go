@@ -19,9 +19,9 @@ import (
 // Origin provides the data that a volume was created from. Its methods are safe for concurrent use,
 // and return the same error kinds as a backup store.
 type Origin interface {
-	// Groups returns the groups for which the origin may have data, in ascending order.
+	// Groups returns, in order, the groups for which the source restore point may have data.
 	Groups(ctx context.Context) ([]block.PGIndex, error)
-	// Data returns the blocks of a range for which the origin has data, in ascending order.
+	// Data returns, in order, the parts of a block range for which the source restore point has data.
 	Data(ctx context.Context, g block.PGIndex, first block.Index, n block.Count) ([]BlockRange, error)
 	// Read reads whole blocks. Blocks without data read as zeroes.
 	Read(ctx context.Context, g block.PGIndex, first block.Index, to []byte) error
@@ -113,7 +113,6 @@ func (o *origin) run(do func(ctx context.Context) error, done func(b *outbox, er
 	}()
 }
 
-// wrapError wraps an error from the origin for the request that needed it.
 func (o *origin) wrapError(err error) error {
 	if err == nil {
 		return nil
@@ -122,7 +121,7 @@ func (o *origin) wrapError(err error) error {
 		"volume %s does not have all its data yet, and cannot read the rest from the backup that it was created from", o.v.info.Name)
 }
 
-// read reads blocks from the origin, for a group that has no segments yet.
+// read reads blocks from the volume's source restore point, for a group without segments yet.
 func (o *origin) read(g block.PGIndex, first block.Index, to []byte, done func(b *outbox, err error)) {
 	o.run(func(ctx context.Context) error {
 		defer o.touch(g, first)
@@ -246,8 +245,8 @@ func (o *origin) eachRange(ctx context.Context, p block.Piece, visit func(at, en
 	return nil
 }
 
-// mapExtents implements Handle.Map for a volume with an origin. Where the segments have no data, it
-// reports the origin's extents.
+// mapExtents implements Handle.Map (block status) for a volume that is still being restored. Where
+// the segments have no data, it reports the extents of the source restore point.
 func (o *origin) mapExtents(off block.Offset, n block.ByteCount, set func([]Extent), w Waiter) {
 	o.run(func(ctx context.Context) error {
 		var own, all []Extent
@@ -291,8 +290,8 @@ func (o *origin) originExtents(ctx context.Context, off block.Offset, e Extent) 
 
 const maxPartsInFlight = 16
 
-// multiPart runs an operation as a series of smaller requests, from a goroutine that may block. It
-// is the Waiter of each part, on behalf of the operation's client.
+// multiPart splits a client's operation into smaller requests, issued from a goroutine that may
+// block. It receives their completions (as a Waiter) in place of the client.
 type multiPart struct {
 	h        *Handle
 	client   Waiter
@@ -328,7 +327,6 @@ func (p *multiPart) awaitOne() {
 	p.inFlight--
 }
 
-// wait waits for all parts to finish and returns the first error.
 func (p *multiPart) wait() error {
 	for p.inFlight > 0 {
 		p.awaitOne()
@@ -351,7 +349,7 @@ func (p *multiPart) zeroes(n block.ByteCount) *slab.Buffer {
 	return p.zeroed
 }
 
-// Done, Flusher, HungUp and Cut implement Waiter for the parts.
+// Done, Flusher, HungUp and Cut implement Waiter, to collect the results of the sub-requests.
 func (p *multiPart) Done(err error)   { p.results <- err }
 func (p *multiPart) Flusher() Flusher { return noopFlusher{} }
 func (p *multiPart) HungUp() bool     { return p.client.HungUp() }

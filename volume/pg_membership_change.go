@@ -24,8 +24,8 @@ type membership struct {
 	readOrder []quorum.Member
 }
 
-// newMembership returns the membership for cfg. Segments keep the member numbers that they had in
-// the previous configuration, before. The parameter of gives the volume's quorum sizes.
+// newMembership returns the membership for cfg, given the volume's quorum sizes and the previous
+// configuration. Segments that stay in the group keep their member numbers.
 func newMembership(p *Pool, of metadata.Quorum, before *quorum.Config, cfg metadata.PGConfig) (*membership, error) {
 	d := quorum.Decided{Epoch: cfg.Membership}
 	for _, s := range cfg.Segments {
@@ -71,9 +71,9 @@ func (ms *membership) same(other *membership, m int) bool {
 	return m < len(ms.members) && m < len(other.members) && ms.members[m].ID == other.members[m].ID
 }
 
-// reconfigure switches the group to a new configuration, if the machine can accept it now. It
-// passes the configuration to the machine, attaches the links of new segments and detaches those of
-// removed segments.
+// reconfigure switches the group to a new set of copies, if its replication state machine can
+// accept the change now. It also attaches the connections of new segments, and detaches those of
+// removed ones.
 func (g *group) reconfigure(b *outbox, cfg metadata.PGConfig) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -107,7 +107,7 @@ func (g *group) reconfigure(b *outbox, cfg metadata.PGConfig) error {
 	return nil
 }
 
-// attachMemberLocked attaches member m to its link, and tells the machine if the link is up.
+// attachMemberLocked attaches copy m to connection l, and tells the state machine if l is up.
 func (g *group) attachMemberLocked(b *outbox, m quorum.Member, l *link) {
 	if int(m) == len(g.mu.tags) {
 		g.mu.tags = append(g.mu.tags, 0)
@@ -118,12 +118,12 @@ func (g *group) attachMemberLocked(b *outbox, m quorum.Member, l *link) {
 	}
 }
 
-// A group's membership can change while writes continue (R23 to R27, R29). When a lease renewal reports
-// a change, the gateway fetches the group's configuration under its own epoch (R3) and passes it to the
-// state machine. Once the machine has shown a step to be safe, the gateway proposes it to the metadata
-// service: first that the new copies have all the data, then that the old quorum set is dropped (R26).
-// Every step can be repeated, so the next gateway can continue the change. The volume's version is not
-// used to detect changes, because every node restart changes it too.
+// A group's membership can change while writes continue (R23 to R27, R29). When a lease renewal
+// reports a change, the gateway fetches the group's configuration under its own epoch (R3) and
+// passes it to the state machine. Once that finds a step safe, the gateway proposes it to the
+// metadata service: first that the new copies have all the data, then that the old quorum set is
+// dropped (R26). Every step can be repeated, so the next gateway can continue the change. The
+// volume's version is not used to detect changes, because every node restart changes it too.
 
 // reconfigurer drives the membership changes of a volume's groups.
 type reconfigurer struct {
@@ -275,7 +275,7 @@ func (r *reconfigurer) placeAgain(groups []metadata.PGMembership) {
 }
 
 // abandonPlacement stops a new group from opening on its current nodes, so that it can move to
-// others. It reports whether it did, which it does not if the membership has changed since m.
+// others. It returns false if that is too late, as when the membership is no longer m.
 func (g *group) abandonPlacement(m metadata.PGMembership) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

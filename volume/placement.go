@@ -81,8 +81,8 @@ func (t *groupTable) unplaced(i block.PGIndex) bool {
 	return t.mu.placing[i] == nil && t.get(i) == nil
 }
 
-// writable returns group i if a change can be issued to it immediately. It returns nil if the group
-// has no segments yet, or if changes that waited for its placement still have to go first.
+// writable returns group i if a write can be issued to it immediately. It returns nil if the group
+// has no segments yet, or if writes that waited for them to be created must go first.
 func (t *groupTable) writable(i block.PGIndex) *group {
 	if g := t.get(i); g != nil && !g.draining.Load() {
 		return g
@@ -90,8 +90,8 @@ func (t *groupTable) writable(i block.PGIndex) *group {
 	return nil
 }
 
-// ifPlacing queues f if the metadata service is choosing nodes for group i. f then runs after that, and
-// after all earlier callbacks. Otherwise ifPlacing returns the group, or nil if it does not exist.
+// ifPlacing queues the callback f, behind earlier ones, if the metadata service is still choosing
+// nodes for group i. Otherwise it returns the group, or nil if that does not exist.
 func (t *groupTable) ifPlacing(i block.PGIndex, f placedFunc) (g *group, waits bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,9 +160,9 @@ func (t *groupTable) tryPlace(i block.PGIndex) (*group, error) {
 	return t.newGroup(cfg)
 }
 
-// endPlacing publishes the group and runs the waiting callbacks in order. Reads must find the group
-// immediately, because its first writes may soon be acknowledged. A change that arrives now is
-// newer than the waiting ones and must not overtake them (D12), so it joins the queue until the
+// endPlacing adds a group whose nodes were just chosen to the table, and runs the waiting callbacks
+// in order. Reads must find the group at once, because its first writes may soon be acknowledged. A
+// write that arrives now must not overtake the waiting ones (D12), so it joins the queue until the
 // queue is empty.
 func (t *groupTable) endPlacing(i block.PGIndex, g *group, err error) {
 	var b outbox

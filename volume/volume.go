@@ -249,7 +249,7 @@ func (v *Volume) Close(ctx context.Context) error {
 	return nil
 }
 
-// formerLeasesExpired reports whether no earlier gateway can still read.
+// formerLeasesExpired reports whether the read leases of all earlier gateways have expired.
 func (v *Volume) formerLeasesExpired() bool {
 	ok := v.now() >= v.emptyUntil
 	v.groups.each(func(g *group) {

@@ -148,7 +148,6 @@ type Sealer interface {
 	Socket() net.Conn
 }
 
-// sealed is a sink that sends over a Sealer.
 type sealed struct {
 	sealer Sealer
 	below  sink
@@ -185,8 +184,8 @@ func (s *sealed) sealAndSend(b *batch, wait bool) (n int, err error) {
 	return s.plainBytes, nil
 }
 
-// next returns the bytes to seal next: either part of one piece, without copying, or several
-// adjacent pieces copied together.
+// next returns the bytes of b to encrypt next: either part of one buffer, without copying, or
+// several small buffers copied together.
 func (s *sealed) next(b *batch) []byte {
 	p := b.pieces[b.next]
 	if len(p) < sealBytes && b.next+1 < len(b.pieces) {

@@ -109,9 +109,9 @@ func (p *Peers) Take(c net.Conn) (net.Conn, Name, error) {
 	return s, name, nil
 }
 
-// Call sets up a dialed connection. The peer's certificate must name want, or have its role if want
-// has no id (C6). After an error, the caller must close c. Error kinds: Invalid, Unavailable, and
-// Mismatch if a different peer answers.
+// Call runs the client's TLS handshake on c, if TLS is on. The peer's certificate must match the
+// expected name, or only its role if want.ID is empty (C6). After an error, the caller must close
+// c. Error kinds: Invalid, Unavailable, and Mismatch if a different peer answers.
 func (p *Peers) Call(ctx context.Context, c net.Conn, want Name) (net.Conn, error) {
 	if !p.Secret() {
 		return c, nil
@@ -121,8 +121,8 @@ func (p *Peers) Call(ctx context.Context, c net.Conn, want Name) (net.Conn, erro
 	defer cancel()
 	s := tls.Client(c, &tls.Config{
 		MinVersion: tls.VersionTLS13, Time: p.now, SessionTicketsDisabled: true,
-		// Present the certificate whichever CAs the peer lists, so that it can report what is
-		// wrong.
+		// Send our certificate even if the server does not list its CA as accepted, so that the server
+		// can report what is wrong with it.
 		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &id.cfg.Certificates[0], nil },
 		DynamicRecordSizingDisabled: true, // as in parse
 		// Host names play no part inside the cluster. VerifyConnection does all the verification.

@@ -40,7 +40,8 @@ const (
 	// Window is how long a displacement is remembered.
 	Window = time.Minute
 	// limit is how often clients of one name may take a volume from each other before further
-	// takeovers are refused. It is even, so of two competing clients the first keeps the volume.
+	// takeovers are refused. With an even number, the volume ends up with the client that had it
+	// first.
 	limit = 2
 )
 

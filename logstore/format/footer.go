@@ -59,7 +59,7 @@ func (h *FileHeader) FooterRoom(body int) PageNo {
 	return PagesFor(body) + h.MapPages() + 1
 }
 
-// MapPages returns the number of pages in the footer's map.
+// MapPages returns the size, in pages, of the footer's bitmap of batch header pages (see Footer).
 func (h *FileHeader) MapPages() PageNo {
 	if !h.Seals() {
 		return 0
@@ -70,7 +70,7 @@ func (h *FileHeader) MapPages() PageNo {
 // PagesFor returns the number of pages that n bytes take.
 func PagesFor(n int) PageNo { return PageNo((n + PageSize - 1) / PageSize) }
 
-// Encode writes the footer of h's file to p, which must be FooterRoom zeroed pages.
+// Encode writes the footer of the log file with header h to p, a zeroed buffer of FooterRoom pages.
 func (t *Footer) Encode(p []byte, h *FileHeader) {
 	le := binary.LittleEndian
 	copy(p, t.Body)
@@ -89,7 +89,7 @@ func (t *Footer) Encode(p []byte, h *FileHeader) {
 	le.PutUint32(p[8:], uint32(SumWithout(p, 8)))
 }
 
-// mapHeaders sets the bits for the header pages of the batches with payload in the body.
+// mapHeaders fills in the footer's bitmap: it marks the header pages of each batch that has data.
 func (t *Footer) mapHeaders(bits []byte, h *FileHeader) {
 	for rest := t.Body; len(rest) > 0; {
 		b, ok := footerEntry(rest, h)
@@ -117,7 +117,7 @@ func DecodeTrailer(p []byte, h *FileHeader) (t Footer, ok bool) {
 	return t, (t.MapSum == 0 || h.Seals()) && t.End >= HeaderCopies && t.End < h.Pages && PagesFor(t.Length)+h.MapPages() < h.Pages-t.End
 }
 
-// LeadsTo reports whether all of the footer's batches can be decoded, and end at t.End.
+// LeadsTo reports whether the footer is consistent: its batch headers decode, and end at t.End.
 func (t *Footer) LeadsTo(h *FileHeader) bool {
 	end, n := PageNo(HeaderCopies), 0
 	for rest := t.Body; len(rest) > 0; n++ {
@@ -141,9 +141,9 @@ func footerEntry(p []byte, file *FileHeader) (h BatchHeader, ok bool) {
 	return h, ok
 }
 
-// DecodeFooter decodes one batch header from a footer's body, and returns the rest of the body. It
-// relies on the footer's checksum, because the header's own checksum also covers padding that the
-// footer omits.
+// DecodeFooter decodes the next batch header that a log file's footer repeats, and returns the
+// remaining bytes. It relies on the footer's checksum: the header's own also covers padding, which
+// the footer omits.
 func (f *Frame) DecodeFooter(p []byte, file *FileHeader) (rest []byte, st FrameState) {
 	h, ok := footerEntry(p, file)
 	if !ok {

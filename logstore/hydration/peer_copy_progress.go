@@ -15,17 +15,17 @@ const MaxFilling = 1024
 // resumed hydration keeps its number. Logs written before rounds were numbered have 0.
 type Round uint32
 
-// Mark is the content of a log record that begins or ends a hydration.
+// Mark is the content of a log record that begins or ends a hydration (copying blocks from peers).
 type Mark struct {
-	// LSN is, at the start of a hydration, the LSN up to which the segment already has all changes. At
-	// the end, it is the LSN after which the segment continues with ordinary log records.
+	// LSN is, when copying from peers begins, the LSN up to which the segment has all changes. When
+	// copying ends, it is the LSN after which the segment continues with ordinary log records.
 	LSN    block.LSN
 	Copies uint32 // Copy records in the round so far
 	Round  Round
 }
 
-// State is a segment's hydration progress. The zero value is a segment that is not hydrating and
-// never was. Checkpoints save the exported fields.
+// State is a segment's progress in copying blocks from its peers (hydration). The zero value is a
+// segment that has never done so. Checkpoints save the exported fields.
 type State struct {
 	On bool
 	// Spoiled is set if a replay finds that the log has lost some of the blocks copied from peers.
@@ -36,7 +36,7 @@ type State struct {
 	Copies uint32    // Copy records so far
 	Round  Round     // the latest round
 	High   block.LSN // highest LSN as of which a leaf was copied; no block is newer
-	// Filled holds the partly copied leaves, by leaf number.
+	// Filled tracks the index leaves (2 MiB ranges) that are only partly copied, by leaf number.
 	Filled map[int]Filling
 	// First is the LSN at which the segment's log records start; earlier changes were copied from
 	// peers as blocks. Solid is the LSN of the newest such blocks, and so the lowest LSN at which a
@@ -46,25 +46,26 @@ type State struct {
 	starting bool // Start was called, and its record has not been applied yet
 }
 
-// Filling is the progress of a partly copied leaf.
+// Filling is the progress of an index leaf (a 2 MiB range) that is partly copied from a peer.
 type Filling struct {
 	Blocks block.Count // blocks received, from the start of the leaf
 	MaxLSN block.LSN   // the lowest MaxLSN of the runs received
 }
 
-// Index is what a State acts on: a segment's block map and its chain of records.
+// Index is the segment's block index, which State updates as blocks are copied from peers.
 type Index interface {
 	// Floor returns the segment's floor, its oldest readable LSN.
 	Floor() block.LSN
-	// Raise raises the oldest readable LSN to l. It fails unless l is on the gapless record chain.
+	// Raise raises the oldest readable LSN to l. It fails if records up to l are still missing.
 	Raise(l block.LSN) bool
-	// Jump makes the segment count as complete up to l, even without the records (chain.Chain.Jump).
+	// Jump declares the segment complete up to LSN l, when copied blocks replace the records.
 	Jump(l block.LSN) bool
-	// Forget resets the LSN of every index leaf (2 MiB range), so that all are copied again.
+	// Forget marks every index leaf (2 MiB range) as out of date, so that all are copied again.
 	Forget()
-	// Mixed invalidates an index leaf's LSN, because a peer's blocks are replacing the leaf's own.
+	// Mixed marks an index leaf (2 MiB range) as inconsistent while a peer's blocks overwrite it.
 	Mixed(leaf int)
-	// Whole records that an index leaf is fully copied as of l, which may be below its former LSN.
+	// Whole marks an index leaf (2 MiB range) as fully copied as of LSN l, even if it was newer
+	// before.
 	Whole(leaf int, l block.LSN)
 }
 
@@ -72,7 +73,8 @@ type Index interface {
 // oldest readable LSN).
 type Run struct {
 	Leaf int
-	// At is the run's first block within the leaf. Of is the number of blocks in the leaf.
+	// The fields At and Count give the range within the leaf. The field Of is the leaf's size in
+	// blocks.
 	At, Count, Of block.Count
 	Cut           block.LSN // the peer's floor when it read the blocks
 	MaxLSN        block.LSN // the leaf's last change as of Cut; at most Cut
@@ -92,12 +94,12 @@ func (s *State) Still() bool {
 	return s.On || s.starting && !mutant.On(mutant.FloorRisesDuringHydration)
 }
 
-// Cancel undoes Start, for when the record that begins the hydration will not be logged.
+// Cancel undoes Start, if the log record that begins the copying from peers will not be written.
 func (s *State) Cancel() { s.starting = false }
 
-// Start returns the content of a Begin record: the LSN up to which the segment already has all
-// changes and, if an earlier hydration is being resumed, the number of Copy records received so
-// far. The floor (the oldest readable LSN) is frozen from this call on.
+// Start freezes the segment's oldest readable LSN, and returns the log record that begins copying
+// blocks from peers. It holds the LSN up to which the segment already has all changes and, if an
+// earlier attempt is being resumed, the number of block ranges received so far.
 func (s *State) Start(floor block.LSN) Mark {
 	s.starting = true
 	switch {
@@ -113,9 +115,9 @@ func (s *State) Start(floor block.LSN) Mark {
 // so far, and the LSN l after which the segment continues with ordinary records.
 func (s *State) Mark(l block.LSN) Mark { return Mark{LSN: l, Copies: s.Copies, Round: s.Round} }
 
-// at reports whether s is in the same attempt to copy from peers (round) as the log record m, and
-// has seen as many copied ranges. The count alone is not enough: an earlier round may have had as
-// many, and the log may have lost both that round's end and all ranges of m's round.
+// at reports whether s has seen all the block ranges that log record m counts as copied from peers.
+// The attempt (round) must match as well as the count: the log may have lost all ranges of m's
+// attempt and the end of an earlier one, which had just as many.
 func (s *State) at(m Mark) bool {
 	return s.Copies == m.Copies && (s.Round == m.Round || mutant.On(mutant.AbandonedHydrationCounts))
 }
@@ -140,9 +142,9 @@ func (s *State) Begin(x Index, m Mark) {
 	}
 }
 
-// follows reports whether log record m may start a new attempt (round) to copy blocks from peers. A
-// round that copies everything always may. Any other skips what earlier rounds copied, so s must
-// have seen the previous round end.
+// follows reports whether log record m may start a new attempt to copy blocks from peers. An
+// attempt that copies everything always may. An incremental one relies on the previous attempt, so
+// s must have seen that one end.
 func (s *State) follows(x Index, m Mark) bool {
 	switch {
 	case m.Copies != 0: // m resumes a round that this state has not seen
@@ -155,7 +157,7 @@ func (s *State) follows(x Index, m Mark) bool {
 	return x.Floor() <= m.LSN || mutant.On(mutant.FloorRisesDuringHydration)
 }
 
-// miss notes that the log has lost records of the attempt to copy from peers that m belongs to.
+// miss handles log record m when earlier records of its copy from peers are lost: all is recopied.
 func (s *State) miss(x Index, m Mark) {
 	s.Round = max(s.Round, m.Round) // the next round gets a new number
 	s.Spoil(x)
@@ -167,9 +169,9 @@ func (s *State) Spoil(x Index) {
 	*s = State{On: true, Spoiled: true, Round: s.Round, High: s.High, First: s.First, Solid: s.Solid}
 }
 
-// Copy applies a range of copied blocks that are already in the index. An index leaf (2 MiB) is
-// complete when all its ranges have arrived. If its sender fails, a second peer may send the leaf
-// again as of an older LSN. The leaf then has only what the second peer had.
+// Copy records progress after blocks from a peer were added to the index. An index leaf (2 MiB) is
+// complete when all its ranges have arrived. If the peer fails midway, another may resend the leaf
+// as of an older LSN, and the leaf then counts as only that recent.
 func (s *State) Copy(x Index, r Run) {
 	if !s.On {
 		s.Spoil(x) // the Begin record was lost
@@ -216,8 +218,8 @@ func (s *State) End(x Index, m Mark) {
 	invariant.That(jumped, "blocks were copied from a peer as of an LSN below the segment's oldest readable one")
 }
 
-// MayCopy returns nil if blocks that were copied from a peer as of the LSN cut may be logged. Error
-// kind: Invalid.
+// MayCopy returns nil if the segment may log blocks copied from a peer. cut is the LSN as of which
+// the peer read them. Error kind: Invalid.
 func (s *State) MayCopy(floor, cut block.LSN) error {
 	switch {
 	case !s.On:
@@ -242,16 +244,15 @@ func (s *State) MayEnd(floor, cut block.LSN) error {
 	return nil
 }
 
-// Lowest returns the lowest LSN as of which all blocks are consistent.
+// Lowest returns the lowest LSN that a read may use: floor, or higher if copied blocks are newer.
 func (s *State) Lowest(floor block.LSN) block.LSN { return max(floor, s.Solid) }
 
 // Newest returns an upper bound on the LSN of any block in the index leaves. Blocks copied from
 // peers may be newer than floor, the segment's oldest readable LSN.
 func (s *State) Newest(floor block.LSN) block.LSN { return max(s.Lowest(floor), s.High) }
 
-// Readable returns nil if hydration does not prevent a read at l. Reads are refused during
-// hydration, and below the highest LSN as of which a leaf was copied. Error kinds: Unavailable,
-// Stale.
+// Readable returns nil if the segment may be read at LSN l. Error kinds: Unavailable while it is
+// copying blocks from peers; Stale if some of the copied blocks are newer than l.
 func (s *State) Readable(l block.LSN) error {
 	switch {
 	case s.On:

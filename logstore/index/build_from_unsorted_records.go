@@ -38,8 +38,8 @@ func (s *draftSlot) open() *draft {
 	return s.draft
 }
 
-// Data adds block b, which was written at lsn and is stored at l. The version with the highest LSN
-// wins. For equal LSNs, l wins only if the block was moved there from the known location.
+// Data adds block b, written at lsn and stored at l. The highest LSN wins. An equal LSN means that
+// the cleaner moved the block, and l wins only if the move started at the location known so far.
 func (t *Drafts) Data(b block.Index, lsn block.LSN, l format.Location, sum block.Sum, from format.Location) {
 	d := t.slot(int(b / blockmap.LeafBlocks)).open()
 	i := b % blockmap.LeafBlocks
@@ -93,7 +93,7 @@ func (t *Drafts) Settle(base *blockmap.Settled, floor block.LSN) {
 	}
 }
 
-// settle adds to base the blocks that were written after the whole leaf was last wiped.
+// settle adds this 2 MiB range's blocks to base, except those that a later ZERO or TRIM erased.
 func (s *draftSlot) settle(base *blockmap.Settled, first block.Index, floor block.LSN) {
 	d := s.draft
 	for i, lsn := range d.lsns {

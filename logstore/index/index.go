@@ -24,25 +24,25 @@ type Index struct {
 	// gateway's unacknowledged records between its Prev and LSN. The slice is replaced, never
 	// modified, so that a log scan can keep using the slice it was given.
 	Opens []Opening
-	// Hydration is the state of the current or last hydration, if any.
+	// Hydration is the progress of the current or last copying of blocks from peers, if any.
 	Hydration hydration.State
-	// Accounts counts the blocks that the index points to. It may be nil.
+	// Accounts tracks how many live blocks the index has in each log file. It may be nil.
 	Accounts Accounts
 }
 
-// Accounts counts the blocks that indexes point to in each log file, and the indexes' memory.
+// Accounts tracks the live blocks in each log file, for the cleaner, and the indexes' memory use.
 type Accounts interface {
-	// Add counts n blocks at l, or subtracts them if n is negative. It reports whether the file
-	// exists.
+	// Add adds n, which may be negative, to the live block count of the log file that holds l. It
+	// reports whether that file exists.
 	Add(l format.Location, n int) bool
 	// Weigh records how much memory the index now uses.
 	Weigh(now block.ByteCount)
 }
 
-// Entry is a record in an index's chain.
+// Entry is one of a segment's log records, with a link to the record before it.
 type Entry = chain.Entry[Version]
 
-// Contents is the saved state of an index's chain.
+// Contents is a segment's list of recent log records, in the form that a checkpoint saves.
 type Contents = chain.Contents[Version]
 
 // Opening is an EPOCH_OPEN record at or below the floor (the oldest readable LSN). It annuls the
@@ -61,7 +61,7 @@ func Annulled(opens []Opening, l block.LSN) bool {
 	return i < len(opens) && opens[i].Prev < l // opens[i] is the first above l
 }
 
-// Add adds a record to the segment's chain. If it is kept, its blocks count as live data.
+// Add indexes a log record. Unless the verdict rejects it, its blocks count as live data.
 func (x *Index) Add(e chain.Entry[Version]) chain.Verdict {
 	verdict := x.Chain.Add(e, x)
 	switch verdict {
@@ -106,7 +106,7 @@ func (x *Index) Leave(e chain.Entry[Version]) {
 	}
 }
 
-// Drop releases the blocks of a record that can never become visible.
+// Drop lets the cleaner reclaim the blocks of a log record that no read will ever see.
 func (x *Index) Drop(e chain.Entry[Version]) {
 	e.Value.References(func(l format.Location, n int) { x.account(l, -n) })
 }
@@ -312,7 +312,7 @@ func (x *Index) CopyRun(d *format.Descriptor, sums []block.Sum, loc format.Locat
 	})
 }
 
-// Hydrate applies a HYDRATE record.
+// Hydrate applies a HYDRATE log record, which begins or ends the copying of blocks from peers.
 func (x *Index) Hydrate(d *format.Descriptor) {
 	m := hydration.Mark{LSN: d.LSN, Copies: d.Count, Round: hydration.Round(d.Block)}
 	if d.Flags&format.FlagBegin != 0 {

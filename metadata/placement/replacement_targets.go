@@ -9,8 +9,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// Takers are the nodes that may receive copies now. They are sorted once, and then used for many
-// groups.
+// Takers holds the nodes that may receive replacement copies now. The list is sorted once, and then
+// used to place the copies of many groups.
 type Takers struct {
 	zones []zone
 	at    map[block.NodeID]place  // covers all nodes
@@ -74,8 +74,9 @@ func oneOf(apart, shared []block.NodeID, draw func(int) int) (block.NodeID, bool
 	return apart[draw((len(apart)+1)/2)], true
 }
 
-// Beside returns the nodes in a healthy copy's own zone that the copy may move to, least loaded
-// first. They share no machine with another copy of the group, unless the moving copy already does.
+// Beside returns the nodes that a healthy copy may move to within its zone, least loaded first. It
+// omits nodes on a machine with another copy of the group, unless the copy already shares its
+// machine.
 func (t *Takers) Beside(pg metadata.PGConfig, well metadata.Segment) []block.NodeID {
 	apart, shared := t.split(pg, well.ID, spreads, func(z block.Zone, _ block.NodeID) bool { return z == well.Zone })
 	if slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return s.ID != well.ID && t.at[s.Node] == t.at[well.Node] }) {

@@ -59,8 +59,8 @@ func (s *State) BeginAnew(at Index, lost []block.NodeID) {
 		}
 		v.epoch = min(v.epoch+epochsSkipped, block.MaxVolumeEpoch-1) // leave one epoch for the next opening
 		if v.keys != nil {
-			// The backup may hold newer revisions of the keys than this state, and the highest revision
-			// wins. Skip past them (E8).
+			// The backup may hold later revisions of the volume's encryption keys than this old state does.
+			// The highest revision wins, so jump past them (E8).
 			keys := *v.keys
 			keys.Revision += epochsSkipped
 			v.keys = &keys
@@ -77,7 +77,7 @@ type groupKey struct {
 	pg     block.PGIndex
 }
 
-// listedGroup is what the listed segments of a group report about it.
+// listedGroup is what the segment daemons have reported about one group during a recovery.
 type listedGroup struct {
 	card       *metadata.Card // the newest descriptor; nil if no segment has one
 	from       block.NodeID   // the node that supplied card
@@ -85,7 +85,7 @@ type listedGroup struct {
 	copies     map[block.SegmentID]block.LSN // SCL of each listed copy
 }
 
-// Census combines the listings of all segment daemons.
+// Census collects every daemon's list of its segments, from which lost metadata is recovered.
 type Census struct {
 	listings map[block.NodeID]metadata.Listing // with Copies cleared
 	lost     []block.NodeID
@@ -125,7 +125,7 @@ func (c *Census) Add(l metadata.Listing) error {
 // Nodes returns the number of nodes that have listed their segments.
 func (c *Census) Nodes() int { return len(c.listings) }
 
-// Lost reports whether a node was declared lost, and so will never send a listing.
+// Lost reports whether a node was declared lost, so that recovery does not wait for it.
 func (c *Census) Lost(id block.NodeID) bool { return slices.Contains(c.lost, id) }
 
 // Has reports whether a node has sent its listing.
@@ -174,9 +174,9 @@ func (c *Census) add(from block.NodeID, copied *metadata.ListedCopy) error {
 	return nil
 }
 
-// mergeHydrated merges the hydrated flags of b into a. Both must describe the same configuration. A union
+// mergeHydrated marks each copy in a as hydrated (filled from its peers) if it is so in b. A union
 // is correct because the flags are never cleared while the quorum sets stay the same. Error kind:
-// Mismatch if the configurations differ.
+// Mismatch if a and b list different copies.
 func mergeHydrated(a, b *metadata.PGConfig, at groupKey, who, other string) error {
 	same := func(x, y metadata.Segment) bool { return x.ID == y.ID && x.Node == y.Node && x.Disk == y.Disk }
 	if !slices.EqualFunc(a.Segments, b.Segments, same) {
@@ -288,8 +288,8 @@ func (s *State) TakeBack(c *Census) (left []block.VolumeID, others []Namesake, e
 	return slices.Compact(left), others, nil
 }
 
-// hasReadQuorum reports whether a read quorum of the group's copies was listed or may be on lost
-// nodes. Every acknowledged write is on at least one copy of a read quorum.
+// hasReadQuorum reports whether the group's reported copies, plus those on lost nodes, make a read
+// quorum. Every acknowledged write is on at least one copy of a read quorum.
 func (c *Census) hasReadQuorum(f *listedGroup) bool {
 	if f.card == nil {
 		return false
@@ -463,8 +463,8 @@ func (s *State) recount() {
 	}
 }
 
-// keepFenceLevel is the first cluster version at which SettleFor.keep_fence takes effect. Older
-// members ignore the field.
+// keepFenceLevel is the first cluster version at which an operator can accept data loss and still
+// require all surviving copies to be fenced (SettleFor.keep_fence). Older members ignore the field.
 const keepFenceLevel = 7
 
 // settleFor accepts the permanent loss of a group's newest records, by lowering the LSN that a

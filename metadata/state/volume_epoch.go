@@ -61,7 +61,6 @@ func (v *Volume) Unopened() []block.PGIndex {
 	return nil
 }
 
-// unopened converts a list of groups to its stored form: sorted, without duplicates.
 func unopened(raw []uint32) (groups []block.PGIndex) {
 	for _, i := range raw {
 		groups = append(groups, block.PGIndex(i))

@@ -37,8 +37,8 @@ func (j *Journal) Drafted() bool { return len(j.draft.points) > 0 }
 // Bytes returns the amount of data that is waiting to be packed.
 func (j *Journal) Bytes() block.ByteCount { return j.bytes + j.draft.bytes }
 
-// NotBefore makes future restore points store a time of at least t, which the clock had reached
-// before it was set back. Lookups can then tell that earlier times occurred twice (K35).
+// NotBefore keeps future restore points from being dated before t, the time that the clock showed
+// before it was set back. A lookup by time can then detect that a time occurred twice (K35).
 func (j *Journal) NotBefore(t time.Time) { j.notBefore = t }
 
 // Moment creates a restore point at lsn and returns it. The caller must have added every committed
@@ -82,9 +82,9 @@ func (j *Journal) Confirmed(sent time.Duration) bool {
 	return n == 0 || sent > j.draft.cuts[n-1] || mutant.On(mutant.RestorePointUnconfirmed)
 }
 
-// Pack returns the next pack to store: its info, and its part for each group. sent is when the
-// gateway sent the last request that confirmed its epoch. Later restore points are marked
-// incomplete, because another gateway may have owned the volume by then.
+// Pack returns the next pack to store: its info, and its part for each group. The argument sent is
+// when the gateway last proved that it owns the volume. Restore points taken after that are marked
+// incomplete, because another gateway may have taken over by then.
 func (j *Journal) Pack(sent time.Duration) (pack.Info, []Part) {
 	d := j.draft
 	j.draft = draft{}

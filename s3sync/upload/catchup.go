@@ -96,7 +96,6 @@ func (s *session) catchUp(i block.PGIndex) error {
 	return nil
 }
 
-// add passes a page of records to the journal, after waiting for memory (see feed).
 func (s *session) add(i block.PGIndex, r volume.Records) error {
 	err := s.feed(func() { s.addLocked(i, r) })
 	if err != nil {
@@ -156,9 +155,9 @@ func (s *session) readAll(i block.PGIndex, from block.LSN) error {
 	return s.feed(func() { s.mu.journal.Skip(i, upTo) })
 }
 
-// readUnplaced handles a group that is in the backup, but has no copies in the cluster. Such a
-// group reads from the restore point that the volume was made from, so readUnplaced overwrites the
-// group's blocks in the backup with that data.
+// readUnplaced handles a group that this cluster has never written, but that has blocks in the
+// backup, as when another cluster uploaded them. New restore points must not show those (K39), so
+// it overwrites them with what the volume reads there: the restore point that it was made from.
 func (s *session) readUnplaced(i block.PGIndex) error {
 	if err := s.readLeaves(i, s.allLeaves(), s.invalidate(i)); err != nil {
 		return err
@@ -193,8 +192,8 @@ func (s *session) readChanged(i block.PGIndex, after block.LSN) error {
 	if err != nil {
 		return err
 	}
-	// Tolerate unreadable blocks only in a full re-upload (a reset) that has already failed on this
-	// group. after is 0 if the backup has nothing of the group.
+	// Skip unreadable blocks only in a full re-upload that has already failed once on this group, and
+	// only if the backup has nothing of the group (the LSN in after is 0).
 	s.mu.Lock()
 	tolerant := s.mu.reset && after == 0 && !s.mu.retryAt[i].IsZero()
 	s.mu.Unlock()

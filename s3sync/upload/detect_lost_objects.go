@@ -38,8 +38,8 @@ type suspectedLoss struct {
 	since time.Duration
 }
 
-// proves records that an object is missing at time now. It reports whether objects have been
-// missing for at least the duration within, which establishes a loss.
+// proves records that an object is missing from the store. It reports whether objects have now been
+// missing for the given duration, and so count as lost.
 func (d *suspectedLoss) proves(key objstore.Key, now, within time.Duration) bool {
 	if d.key == "" {
 		d.since = now
@@ -81,7 +81,7 @@ func (r *checkSchedule) due(now time.Duration, head pack.Name) bool {
 	return true
 }
 
-// checkLoop checks the history periodically and before each snapshot, and answers snapshot requests.
+// checkLoop checks that no uploaded pack is lost, periodically and before it confirms a snapshot.
 func (s *session) checkLoop() {
 	var r checkSchedule
 	c := checker{session: s}
@@ -122,8 +122,8 @@ type checker struct {
 	loss   suspectedLoss
 }
 
-// check returns 0 if the store has every pack up to c.target, or else the pause before the next
-// check. It restarts the session once an object has been missing for long enough to count as lost.
+// check returns 0 if the store has every pack up to c.target, or else how long to wait before a
+// retry. Once an object has been missing long enough to count as lost, it restarts the upload.
 func (c *checker) check(urgent bool) (pause time.Duration) {
 	if c.target == (pack.Name{}) {
 		return 0
@@ -156,9 +156,9 @@ func (c *checker) check(urgent bool) (pause time.Duration) {
 	return pause
 }
 
-// known builds the volume's backup record locally, instead of fetching it from the metadata
-// service. That is safe because the session has stored its packs up to c.target, and no later
-// session can exist while this gateway holds the volume.
+// known returns what the metadata service would record about this backup, without asking it. That
+// is safe because this upload session has stored its packs up to c.target, and no later session can
+// exist while this gateway holds the volume.
 func (c *checker) known() record.Record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -169,7 +169,7 @@ func (c *checker) known() record.Record {
 	}
 }
 
-// resized returns the first of the session's uncompacted packs that is listed with a wrong size.
+// resized returns the key of an uploaded pack that the store lists with the wrong size, or "".
 func (s *session) resized(found *packchain.Survey) objstore.Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 )
 
 // volumeBackup is the backup of one open volume, and implements volume.Backup. It runs at most one
-// session at a time, and replaces the session when the plan changes.
+// upload session at a time, and replaces it when the backup settings change.
 type volumeBackup struct {
 	a      *Archive
 	number uint64 // orders the volumes of an archive
@@ -101,7 +101,7 @@ func (b *volumeBackup) startLocked(to objstore.Store, lost objstore.Key) {
 	b.a.start(s)
 }
 
-// restart replaces s, if it is still the current session. Its remaining packs are not stored.
+// restart replaces upload session s, if it is still current, and discards its unsent packs.
 func (b *volumeBackup) restart(s *session, lost objstore.Key) {
 	defer b.changed.notify()
 	b.mu.Lock()

@@ -203,8 +203,8 @@ func (s *session) reportLocked() record.Report {
 	}
 }
 
-// generation returns the record.Generation that the session's reports must carry to be accepted, or
-// 0 if the metadata service does not track backups.
+// generation returns the counter by which the metadata service rejects progress reports about an
+// outdated backup store (record.Generation), or 0 if the service does not track backups.
 func (s *session) generation() record.Generation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -244,7 +244,6 @@ func (s *session) outdated() bool {
 	return s.mu.hasRecord && now > s.mu.generation
 }
 
-// notifyChan wakes the goroutine that receives from c, without blocking.
 func notifyChan(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -341,9 +340,9 @@ func (s *session) Last() {
 	s.mu.last = true
 }
 
-// Over stops taking restore points. Those already taken are still uploaded. had is whether the
-// gateway still held the volume's lease. If so, a session that is still starting keeps trying, so
-// that it can upload the writes that it has buffered (see tail).
+// Over stops taking restore points. Those already taken are still uploaded. The argument says
+// whether the gateway held the volume's lease to the end. If so, a session that is still starting
+// keeps trying, so that it can upload the writes that it has buffered (see tail).
 func (s *session) Over(had bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -355,7 +354,6 @@ func (s *session) Over(had bool) {
 	}
 }
 
-// closed reports whether Over was called.
 func (s *session) closed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -383,8 +381,8 @@ func (s *session) status() Status {
 	return st
 }
 
-// late returns how long data has waited to be stored, and how many groups are behind. A store that
-// uses only spare disk space is never late.
+// late returns how long data has waited to be stored, and how many groups are behind. ok is false
+// if the store is full, but is allowed to be because it uses only spare disk space.
 func (s *session) late() (d time.Duration, behind int, ok bool) {
 	st := s.status()
 	switch {

@@ -15,17 +15,18 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Locate finds the objects of the volume's backup that r accepts as this cluster's, and reports the
-// first missing one. It opens only the first pack of each upload session. It is not a public API.
-// Error kinds: those of the store; Unavailable also if the listing lacks a pack that exists.
+// Locate finds the objects of the volume's backup that this cluster wrote, as judged by r, and
+// reports the first missing one. It opens only the first pack of each upload session. It is not a
+// public API. Error kinds: those of the store; Unavailable also if a listing omits an existing
+// pack.
 func (v Volume) Locate(ctx context.Context, r *packchain.Rule) (*packchain.Survey, error) {
 	s := surveyor{volume: v, packs: NewPacks(), rule: r}
 	return &s.Survey, s.locate(ctx)
 }
 
-// Survey is like Locate, but also reads the newest packs to find where the backup ends
-// (Survey.End). It can fail with Unavailable if a writer stores packs meanwhile. It is not a public
-// API.
+// Survey finds the objects of the volume's backup, as Locate does, and also reads the newest packs
+// to learn where the backup ends. It can fail with Unavailable if a gateway uploads packs
+// meanwhile. It is not a public API.
 func (v Volume) Survey(ctx context.Context, r *packchain.Rule) (*packchain.Survey, error) {
 	s := surveyor{volume: v, packs: NewPacks(), rule: r}
 	if err := s.locate(ctx); err != nil {
@@ -55,7 +56,6 @@ type surveyor struct {
 	listed []packchain.Pack // newest first, at least down to base
 }
 
-// last returns the last pack of the history as it is known so far.
 func (s *surveyor) last() pack.Name {
 	if n := len(s.Log); n > 0 {
 		return s.Log[n-1].Name
@@ -148,8 +148,8 @@ func (s *surveyor) missingEnd(ctx context.Context) (pack.Name, error) {
 		}
 		return head, nil
 	case head == pack.Name{} && len(s.Log) == 0 && s.Runs > 0:
-		// The cluster does not know the last pack. But compaction always leaves the newest uploaded pack
-		// alone, so if there are only compacted packs, that one is missing.
+		// The metadata service has no record of the newest pack. Compaction never consumes the newest
+		// uploaded pack, so if the store has only compacted packs, that pack is missing.
 		last.Number++
 		return last, nil
 	}
@@ -177,8 +177,8 @@ func (s *surveyor) probe(ctx context.Context, n pack.Name) error {
 	}
 }
 
-// probeNext fails if the pack after the end of the history exists but is not listed yet. A new
-// session that started from the listed end would exclude that pack from the history.
+// probeNext fails if the store has a newer pack than its listing shows. An upload that resumed from
+// the last listed pack would drop that pack from the backup.
 func (s *surveyor) probeNext(ctx context.Context) error {
 	next := s.last()
 	if next.Number++; newer(s.rule.First, next) {
@@ -203,7 +203,7 @@ func (s *surveyor) locateRuns(ctx context.Context) error {
 	return err
 }
 
-// cutRuns truncates the history before a compacted run that has an unreadable pack.
+// cutRuns treats the backup as ending before a compaction's output (run) that has a bad pack.
 func (s *surveyor) cutRuns(run int, unreadable pack.Name) {
 	s.Runs, s.Log = run, nil
 	s.lose(pack.Runs, unreadable)
@@ -296,7 +296,7 @@ func (s *surveyor) notePoints(points []pack.Moment) {
 	}
 }
 
-// readRunEnd reads the end of a history that has no log packs.
+// readRunEnd finds the newest restore point of a backup that has only compacted packs.
 func (s *surveyor) readRunEnd(ctx context.Context) (done bool, err error) {
 	e := &s.End
 	for i := s.Runs - 1; i >= 0 && e.Complete.Number == 0; i-- {

@@ -11,13 +11,13 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// A restore point that is pinned (protected from expiry) can become unreachable from the newest
-// pack, after a full re-upload or uploads by a copy of the cluster or a lost cluster. It is then
-// found through older manifests and packs (K32). A pin is a Moment with Number, Time and, if known,
-// LSN.
+// A restore point that a snapshot or clone needs is pinned, so that it does not expire. The newest
+// pack may no longer lead to it: after a full re-upload, or after uploads by a cloned or lost
+// cluster. It is then found through older manifests and packs (K32). A pin is a Moment with Number,
+// Time and, if known, LSN.
 
-// Origin returns the view of restore point o of volume v, from which another volume was created. It
-// also finds a point that the newest pack no longer leads to. Error kind: NotFound.
+// Origin opens restore point o of volume v, from which another volume was created. It also finds a
+// point that the newest pack no longer leads to, as after a full re-upload. Error kind: NotFound.
 func (p *Packs) Origin(ctx context.Context, v Volume, o pack.Origin) (*View, error) {
 	return p.origin(ctx, v, o, 0)
 }
@@ -50,9 +50,9 @@ func (p *Packs) pinned(ctx context.Context, v Volume, pin pack.Moment, depth int
 	return h, m, err
 }
 
-// CutOff searches v's older objects for the pinned restore points that its current history h (or
-// nil) lacks. It returns the objects that those points need, and the pins not found. It is not a
-// public API.
+// CutOff finds the pinned restore points that v's current history h lacks, as after a full
+// re-upload, by searching older objects. It returns the objects that they need, and the points not
+// found. h may be nil. It is not a public API.
 func (v Volume) CutOff(ctx context.Context, h *History, pins []pack.Moment) (needed map[objstore.Key]bool, lost []pack.Moment, err error) {
 	if h != nil {
 		if pins, err = h.resolveAll(pins, func(*History, pack.Moment) {}); err != nil {
@@ -103,8 +103,8 @@ func (h *History) resolveAll(pins []pack.Moment, found func(*History, pack.Momen
 }
 
 // searchEarlier looks for pinned restore points in earlier states of v's backup, calls found for
-// each, and returns the pins not found. It starts from the two newest manifests, each earlier
-// compactor's last manifest, or none, and adds the packs of each session that may have a pin.
+// each, and returns the rest. An earlier state is a manifest, or none, plus the packs of one upload
+// session. It tries the two newest manifests, and the last one of each earlier compactor.
 func (p *Packs) searchEarlier(ctx context.Context, v Volume, pins []pack.Moment, depth int, found func(*History, pack.Moment)) ([]pack.Moment, error) {
 	inexact := func(pin pack.Moment) bool { return pin.Time.IsZero() } // a number alone does not identify a point
 	lost := slices.DeleteFunc(slices.Clone(pins), func(pin pack.Moment) bool { return !inexact(pin) })
@@ -162,8 +162,9 @@ func (p *Packs) sessionsWith(ctx context.Context, v Volume, pins []pack.Moment) 
 	return sessions, err
 }
 
-// without returns v as it was earlier: its listings hide the given manifests and the packs after
-// last's session. They also hide packs of that epoch from another writer, such as a cluster's copy.
+// without returns an earlier state of v's backup, by hiding objects from listings: the given
+// manifests, the packs of later epochs than the given pack, and those that another writer (such as
+// a cloned cluster) stored in its epoch.
 func (v Volume) without(manifests []Listed, last pack.Name) Volume {
 	root := pack.Root(v.Cluster, v.ID)
 	logs, after := root+string(pack.Log)+"/", map[string]objstore.Key{}
@@ -177,7 +178,7 @@ func (v Volume) without(manifests []Listed, last pack.Name) Volume {
 	return v
 }
 
-// skipping is a store that hides, in some directories, all keys up to a given one from listings.
+// skipping wraps a store so that listings of certain directories start after a given key.
 type skipping struct {
 	objstore.Store
 	after map[string]objstore.Key

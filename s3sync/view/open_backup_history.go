@@ -55,7 +55,7 @@ type file struct {
 	pack.File
 	history *History
 	folder  pack.Folder
-	// full is set if opening the pack also loads its list of restore points.
+	// full is set if opening the pack loads its restore points as well as its header.
 	full bool
 }
 
@@ -86,7 +86,7 @@ func Open(ctx context.Context, v Volume) (*History, error) { return NewPacks().O
 // MaxDepth is the maximum length of a chain of volumes, each created from the previous one.
 const MaxDepth = 16
 
-// anyGroup stands in for the LastGroup of a log pack, whose groups are unknown until it is opened.
+// anyGroup is the highest group index. An unopened pack is assumed to cover all groups up to it.
 const anyGroup = ^block.PGIndex(0)
 
 func (p *Packs) history(ctx context.Context, v Volume, depth int, load bool) (*History, error) {
@@ -223,8 +223,8 @@ func (h *History) Lost() Fault { return h.lost }
 // nothing may be deleted on the basis of it (K40).
 func (h *History) Fallback() Fault { return h.fallback }
 
-// LostAfter reports whether the backup has lost restore points between point m and the time at,
-// although it has later ones.
+// LostAfter reports whether lost objects have left a gap in the backup's restore points, which
+// starts between point m and the given time.
 func (h *History) LostAfter(m pack.Moment, at time.Time) bool {
 	return h.manifest != nil && slices.ContainsFunc(h.manifest.Lost, func(from time.Time) bool {
 		return !m.Time.After(from) && at.After(from)

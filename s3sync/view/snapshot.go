@@ -156,7 +156,7 @@ func (v Volume) SetSource(ctx context.Context, of Volume) error {
 	return objstore.Ensure(ctx, v.Store, v.sourceKey(of.ID.String()), []byte(of.Cluster.String()+"\n"))
 }
 
-// Sources returns the volumes that SetSource has recorded.
+// Sources returns the volumes that v was restored or cloned from, as recorded by SetSource.
 func (v Volume) Sources(ctx context.Context) ([]block.VolumeID, error) {
 	all := []block.VolumeID{}
 	for o, err := range objstore.All(ctx, v.Store, string(v.sourceKey("")), "") {

@@ -6,7 +6,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// fetchRecords requests the next page of records, or copies blocks instead if no peer has it.
+// fetchRecords asks a peer for more log records, or switches to copying blocks if none has them.
 func (m *Machine) fetchRecords() {
 	if m.empty || m.mixed {
 		m.discover() // the current blocks are smaller than the full history of records
@@ -89,7 +89,7 @@ func (m *Machine) mayHaveRecords(p Peer) bool {
 	return m.usable(p) && d.SCL > m.after && d.reaches(m.after)
 }
 
-// recordDonor returns the peer to ask for records, or -1. It prefers one that certainly has them.
+// recordDonor returns the peer to fetch log records from, or -1. It prefers one known to have them.
 func (m *Machine) recordDonor() Peer {
 	sure := m.best(func(d *donor) bool { return d.Readable <= m.after && d.SCL > m.after && !d.noLog }, higher)
 	if sure >= 0 {
@@ -98,7 +98,6 @@ func (m *Machine) recordDonor() Peer {
 	return m.best(func(d *donor) bool { return d.SCL > m.after && d.reaches(m.after) }, higher)
 }
 
-// handlePage handles the reply to a request for records.
 func (m *Machine) handlePage(in *Input) {
 	m.asked = false
 	d, own := &m.peers[in.Peer], max(in.Own, m.floor)
@@ -110,8 +109,8 @@ func (m *Machine) handlePage(in *Input) {
 		d.failed = true // the peer had claimed to have records
 	case in.Prev != m.after && in.Prev != own && own < m.diverged:
 		// This segment's log ends in records that a later gateway's recovery discarded. Fetch again from
-		// own, the last record shared with the peer. Starting earlier could hit a record that the peer
-		// has lost and that this segment does not need.
+		// the last record shared with the peer (the LSN in own). Starting earlier could hit a record that
+		// the peer has lost and that this segment does not need.
 		m.diverged, m.after = own, own
 	case in.Prev > m.after && in.Prev != own:
 		d.failed = true

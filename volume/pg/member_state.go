@@ -38,8 +38,8 @@ type member struct {
 	sent       block.LSN // last record sent on this connection
 	awaitsTurn bool      // queued for a turn to send on its connection (L1)
 	damaged    bool
-	// rolledBack means that the member rejoined with a lower SCL than it had acknowledged to this
-	// writer, without reporting damage (D6). The flag is cleared when it reports damage.
+	// rolledBack means that the copy reconnected with a shorter log than it had acknowledged to this
+	// gateway, without reporting damage (D6). It is cleared once the copy reports damage.
 	rolledBack bool
 	// full means that the member last reported a full disk. It is kept while the connection is
 	// down. noDataUntil is the time until which the member is sent no data at all.
@@ -64,7 +64,7 @@ type member struct {
 	triedDonors quorum.Votes
 }
 
-// MemberStatus describes a member, for reports.
+// MemberStatus describes one of a group's copies, for health reports.
 type MemberStatus struct {
 	State   State
 	Reason  string
@@ -84,7 +84,7 @@ type MemberStatus struct {
 // and has acknowledged everything that was committed at least CompleteWithin ago (L5).
 func (s MemberStatus) Complete() bool { return s.State == Streaming && !s.Damaged }
 
-// acked handles an Ack from a member: the reply to a Join or a ping, or cumulative progress.
+// acked handles an Ack from one copy, which answers a Join or a ping, or reports stored records.
 func (m *Machine) acked(now Time, i quorum.Member, a *wire.Ack) {
 	mb := &m.members[i]
 	if a.Epoch != m.cfg.Epoch || mb.state == Unreachable {
@@ -159,9 +159,9 @@ func (mb *member) serving() bool {
 	return mb.state == Streaming || mb.state == Lagging || mb.state == CatchingUp
 }
 
-// die stops the machine because a successor has taken over the volume. Pending writes are not
-// answered. They may or may not survive, so their clients must see neither success nor failure (R3,
-// trap T32).
+// die stops the state machine because another gateway has taken over the volume. Pending writes are
+// not answered. They may or may not survive, so their clients must see neither success nor failure
+// (R3, trap T32).
 func (m *Machine) die(successor block.VolumeEpoch) {
 	m.phase = Dead
 	m.fx.Fenced = successor
@@ -188,10 +188,10 @@ func (m *Machine) down(i quorum.Member) {
 	mb.state, mb.reason, mb.awaitsTurn = Unreachable, "no connection", false
 }
 
-// lostRecords reports whether a member that now reports scl has lost records that it had
-// acknowledged (D6). Only this writer's records are considered, because they form one chain on
-// which an SCL never decreases. A member whose log ends in a former writer's records may lower its
-// SCL without loss, when it copies blocks from a peer.
+// lostRecords reports whether a copy whose gapless log now ends at scl has lost records that it had
+// acknowledged (D6). Only this gateway's records count, because among them that position never
+// decreases. A log that ends in an earlier gateway's records may shorten without loss, when the
+// copy fetches blocks from a peer.
 func (m *Machine) lostRecords(mb *member, scl block.LSN) bool {
 	return m.phase >= Opening && mb.scl >= m.openLSN && scl < mb.scl
 }
@@ -230,8 +230,6 @@ func (m *Machine) donorFor(i quorum.Member, lsn block.LSN) quorum.Member {
 	return best
 }
 
-// updateMembers updates the members to match the new configuration. It resets the state of every
-// member that was added or removed.
 func (m *Machine) updateMembers(before, next *quorum.Config) {
 	changed := quorum.Votes(0)
 	for i, id := range next.Segments {
@@ -251,8 +249,8 @@ func (m *Machine) updateMembers(before, next *quorum.Config) {
 	}
 }
 
-// outdated reports whether a refusal shows that a newer configuration than the machine's is in
-// force. The configuration must then be fetched again (R27).
+// outdated reports whether a segment refused a request because it knows a newer membership of the
+// group. The gateway must then fetch the group's configuration again (R27).
 func (m *Machine) outdated(r *wire.Refuse) bool {
 	return r.Kind == block.Stale && r.Member > m.cfg.Quorum.Epoch
 }

@@ -199,7 +199,6 @@ func (a *Agent) Open(v uploadapi.Volume) volume.Backup { return a.uploads.Open(a
 // Uploads returns the state of each open volume's upload.
 func (a *Agent) Uploads() []upload.Status { return a.archive.Status() }
 
-// jitter returns a random duration in [0, limit).
 func (a *Agent) jitter(limit time.Duration) time.Duration {
 	return time.Duration(a.cfg.Uplink.Rand() % uint64(limit))
 }
@@ -237,7 +236,6 @@ func (g *group) stop() {
 	g.wg.Wait()
 }
 
-// signal wakes one goroutine. Raising it never blocks.
 type signal chan struct{}
 
 func newSignal() signal { return make(signal, 1) }

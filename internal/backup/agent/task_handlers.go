@@ -189,8 +189,8 @@ func (a *Agent) check(ctx context.Context, s objstore.Store, t record.Task, c re
 			return err
 		}
 	}
-	// Reading all data can take hours. Skip it in the first check after a change of store, which must
-	// not be delayed, and never hold a task slot while waiting for a turn to read.
+	// Reading all data can take hours, so it must not delay the first check after a change of backup
+	// store. While waiting for its turn to read, a check must not keep other tasks from running.
 	content := t.Content && !r.OwesAdoption()
 	if content {
 		select {

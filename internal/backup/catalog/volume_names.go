@@ -41,8 +41,8 @@ func (v *Volume) Summary() Summary {
 	return Summary{}
 }
 
-// Outdated reports whether the volume's newest metadata record is missing or unreadable in the
-// store (K40). A volume with backup turned off need not have a record.
+// Outdated reports whether the latest revision of the volume's metadata object is missing or
+// unreadable in the backup store (K40). A volume whose backup is off need not have one.
 func (v *Volume) Outdated() bool {
 	s := v.Summary()
 	if v.Record == nil {
@@ -94,7 +94,8 @@ func (v *Volume) assign(c *Catalog, at time.Time) {
 	case s.Deleted && v.Record != nil && !v.Record.DeletedAt.IsZero():
 		v.rank, v.Deleted = rankLive, !past || !at.Before(v.Record.DeletedAt)
 	case s.Deleted, c != nil && v.Entry == nil && s.Revision <= c.Revision:
-		// The volume was deleted, at an unknown time after its last restore point.
+		// The store shows that the volume was deleted, but not when. Assume right after its last restore
+		// point.
 		v.rank, v.Deleted = rankUnknown, !past || at.After(v.Last)
 	default:
 		v.rank = rankLive
@@ -105,7 +106,7 @@ func (v *Volume) assign(c *Catalog, at time.Time) {
 	if !past || v.Record == nil {
 		return
 	}
-	// A restore point proves that the volume existed, even if the clock that dated its creation was ahead.
+	// The creation time may come from a fast clock, so an earlier restore point overrides it.
 	v.NotYetCreated = at.Before(v.Record.Created) && (v.First.IsZero() || at.Before(v.First))
 	v.since = v.Record.Created
 	for _, p := range v.Record.PastNames {

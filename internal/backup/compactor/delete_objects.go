@@ -17,11 +17,12 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// deleteBatch is how many objects are deleted each time the cluster has confirmed the compactor's
-// epoch.
+// deleteBatch is how many objects the compactor deletes before it asks the metadata service again
+// whether another compactor has replaced it.
 const deleteBatch = 1000
 
-// findCutOff sets s.cutOff to the objects outside the history that snapshots or clones still need.
+// findCutOff sets s.cutOff to the objects that snapshots or clones still need, but that the newest
+// pack no longer leads to, as after a full re-upload.
 func (s *step) findCutOff(ctx context.Context) error {
 	if s.cutOff != nil || len(s.terms.Pins) == 0 {
 		return nil
@@ -53,8 +54,9 @@ func (s *step) needed() map[objstore.Key]bool {
 	return keys
 }
 
-// onlyFallback reports whether all holds just one object, an old manifest. That is not deleted:
-// readers fall back on it (K40), and recording its deletion would make another manifest old.
+// onlyFallback reports whether the list holds only one old manifest. It is kept, because readers
+// use it if the newest is damaged (K40). Recording its deletion would also take a new manifest,
+// which would leave another old one to delete.
 func onlyFallback(all []pack.Condemned) bool {
 	return len(all) == 1 && path.Base(path.Dir(string(all[0].Key))) == string(pack.Manifests)
 }
@@ -62,8 +64,8 @@ func onlyFallback(all []pack.Condemned) bool {
 // delete removes the objects that have been pending deletion for a day (K12).
 func (s *step) delete(ctx context.Context) error {
 	// Cancel the deletion of objects that are still needed. A full re-upload schedules deletions even
-	// if snapshots need the objects, and an older gateway may have scheduled that of a late pack that
-	// then became part of the history.
+	// if snapshots need the objects. An older gateway may also have scheduled a pack that arrived late
+	// and has since become part of the backup.
 	needed := s.needed()
 	s.m.Condemned = slices.DeleteFunc(s.m.Condemned, func(x pack.Condemned) bool { return needed[x.Key] })
 	due := sliceutil.Filter(s.m.Condemned, func(x pack.Condemned) bool {
@@ -101,7 +103,7 @@ func (s *step) delete(ctx context.Context) error {
 	return nil
 }
 
-// nextDeletion returns the date at which delete next has work, or zero.
+// nextDeletion returns when the next batch of objects is due for deletion, or the zero time.
 func (s *step) nextDeletion() time.Time {
 	all := slices.SortedFunc(slices.Values(s.m.Condemned), func(a, b pack.Condemned) int { return a.Since.Compare(b.Since) })
 	if len(all) > 0 && onlyFallback(all[:1]) {
@@ -110,7 +112,7 @@ func (s *step) nextDeletion() time.Time {
 	if len(all) == 0 {
 		return time.Time{}
 	}
-	// Batch the deletions: wait for all objects that fall due within one interval of the first.
+	// Delete in batches: also wait for the objects that become due shortly after the earliest one.
 	due := all[0].Since
 	for _, x := range all {
 		if x.Since.Sub(all[0].Since) <= s.terms.Interval() {
@@ -147,19 +149,20 @@ func (s *step) scheduleOrphanDeletion(ctx context.Context) error {
 	return nil
 }
 
-// orphan reports whether an object that is not part of the history never will be.
+// orphan reports whether an object that the volume's backup does not use can never come into use.
 func (s *step) orphan(folder pack.Folder, n pack.Name) bool {
 	if folder != pack.Log {
-		// This is a run's pack or a manifest. Its writer may still store a late manifest, but if that is
-		// an earlier epoch's or our own, the manifest that schedules this deletion supersedes it.
+		// Compaction wrote this object. If an earlier compactor or this one wrote it, it stays unused:
+		// our next manifest supersedes any manifest of theirs that is still being uploaded.
 		return n.Epoch < s.cfg.Epoch || n.Epoch == s.cfg.Epoch && n.Writer == s.cfg.Writer
 	}
 	base := s.m.Log
 	if n.Epoch < base.Epoch || n.Epoch == base.Epoch && n.Writer == base.Writer && n.Number <= base.Number {
 		return true
 	}
-	// A log pack newer than the compacted data may have just been uploaded, or its predecessor may
-	// still arrive. It is an orphan only once a pack of a higher epoch is committed.
+	// An uploaded pack that is not compacted yet may be brand new, or its predecessor may still
+	// arrive. It is known to be unused only once a later gateway (a higher epoch) has committed a
+	// pack.
 	if len(s.log) == 0 || s.state.Lost != (pack.Name{}) {
 		return false
 	}

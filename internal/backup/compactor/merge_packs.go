@@ -22,13 +22,12 @@ import (
 // logPacks is the number of log packs that one compaction takes at most (K42).
 const logPacks = 256
 
-// input is a pack that a compaction reads.
 type input struct {
 	view.Listed
 	folder pack.Folder
 	object packread.Object
-	// shadow is set for a pack that is read but not compacted. It only shows which block versions in the
-	// other inputs have been overwritten.
+	// shadow is set for a newer pack that the compaction reads but does not rewrite, only to learn
+	// which blocks of the older packs have been overwritten since.
 	shadow bool
 
 	// Set by open.
@@ -71,7 +70,7 @@ func (c *Compactor) open(ctx context.Context, in *input) (err error) {
 	return asFault(in.object, err)
 }
 
-// merge is the input of a compaction.
+// merge is the set of packs that one compaction reads.
 type merge struct {
 	inputs      []*input // oldest first
 	newest      *pack.Pack
@@ -86,7 +85,7 @@ type merge struct {
 	next     time.Time
 }
 
-// openMerge opens inputs in parallel. oldest is set if they begin the history.
+// openMerge opens the packs to compact, in parallel. oldest is set if the backup has no older pack.
 func (c *Compactor) openMerge(ctx context.Context, inputs []*input, oldest bool) (*merge, error) {
 	var tasks errgroup.Group
 	tasks.SetLimit(packread.Requests)
@@ -101,8 +100,8 @@ func (c *Compactor) openMerge(ctx context.Context, inputs []*input, oldest bool)
 	for _, in := range inputs {
 		complete, origin = complete+len(in.points), origin || in.origin
 	}
-	// A clone's restore points are layered over its source's data, so they are not the bottom. An
-	// incomplete point may not name its source, so only a complete one can prove there is none (K36).
+	// A clone has older data beneath its oldest pack: that of its source volume. A restore point that
+	// lacks data may omit the source, so only a complete one proves that there is none (K36).
 	m.bottom = oldest && complete > 0 && !origin
 	m.points = make([]pack.Moment, 0, complete)
 	for _, in := range inputs {
@@ -144,7 +143,8 @@ func (s *step) openRuns(ctx context.Context, r expiry.Rewrite) (*merge, error) {
 	return m, nil
 }
 
-// compactRuns replaces runs by one, which is on the next level if promote is set.
+// compactRuns merges several runs (outputs of earlier compactions) into one. If promote is set, the
+// result moves up one level, as in an LSM tree.
 func (s *step) compactRuns(ctx context.Context, r expiry.Rewrite, promote bool) error {
 	m, err := s.openRuns(ctx, r)
 	if err != nil {
@@ -167,7 +167,7 @@ func (s *step) compactRuns(ctx context.Context, r expiry.Rewrite, promote bool) 
 	return nil
 }
 
-// compactLog makes a run of the oldest n log packs, or of as many as one compaction takes.
+// compactLog merges the oldest n uncompacted packs, but at most logPacks, into one sorted run.
 func (s *step) compactLog(ctx context.Context, n int) error {
 	inputs := sliceutil.Map(s.log[:min(n, logPacks)], s.logInput)
 	m, err := s.openMerge(ctx, inputs, len(s.m.Runs) == 0)
@@ -198,8 +198,9 @@ func (s *step) compactLog(ctx context.Context, n int) error {
 	return nil
 }
 
-// checkLinks checks that the oldest log packs are chained by their digests (K31). A run keeps no
-// digests, so compacting a pack that was replaced in the store would hide the replacement.
+// checkLinks checks that each pack to be compacted records its predecessor's digest (K31).
+// Compaction drops the digests, so afterwards a pack that was swapped in the store would go
+// unnoticed.
 func (s *step) checkLinks(log []*input) error {
 	previous := s.m.LogDigest
 	for _, in := range log {
@@ -211,7 +212,7 @@ func (s *step) checkLinks(log []*input) error {
 	return nil
 }
 
-// mergeLog compacts log packs into runs of manifest m, and drops no restore point.
+// mergeLog compacts uploaded packs, keeping every restore point, and adds the output to m.
 func (c *Compactor) mergeLog(ctx context.Context, m *pack.Manifest, log []view.Listed) error {
 	defer c.scope.Release()
 	for packs := range slices.Chunk(log, logPacks) {
@@ -223,14 +224,13 @@ func (c *Compactor) mergeLog(ctx context.Context, m *pack.Manifest, log []view.L
 	return nil
 }
 
-// tables are the inputs' block tables for one group.
+// tables holds, for one group, the block index of each pack that is being compacted.
 type tables struct {
 	group block.PGIndex
 	from  []*input
 	all   []*pack.Table // nil where a part has no table
 }
 
-// filter returns a filter that keeps the block versions that unexpired restore points need.
 func (m *merge) filter(expired []bool) *retention.Filter {
 	filter := &retention.Filter{Bottom: m.bottom}
 	for i, p := range m.points {
@@ -246,7 +246,6 @@ func (m *merge) filter(expired []bool) *retention.Filter {
 	return filter
 }
 
-// eachGroup reads the tables of each group in turn.
 func (m *merge) eachGroup(ctx context.Context, visit func(*tables) error) error {
 	groups := map[block.PGIndex][]*input{}
 	for _, in := range m.inputs {
@@ -300,8 +299,8 @@ func (t *tables) bytes(pieces []retention.Piece) (n block.ByteCount) {
 // pointBytes is roughly what a restore point takes in a pack.
 const pointBytes = 32
 
-// measure returns how many of the inputs' bytes a rewrite would free, before compression. It reads
-// only tables.
+// measure returns how many bytes, before compression, a compaction would free by dropping the
+// expired restore points. It reads only the packs' block tables, not their data.
 func (m *merge) measure(ctx context.Context, expired []bool) (freed, total block.ByteCount, err error) {
 	var kept block.ByteCount
 	for _, dropped := range expired {

@@ -17,16 +17,17 @@ const (
 	// address, the copy's newest token is an old one, which the cluster must still recognize. This
 	// number covers a copy that took about three busy days.
 	recentTokens = 4096
-	// maxStores bounds the addresses whose last confirmed token is remembered.
+	// maxStores limits the backup stores for which the cluster remembers its last ownership token.
 	maxStores = 16
-	// maxNumber bounds token numbers and revisions that come from a store, so that they never wrap.
+	// maxNumber caps the counters that are read from a backup store, so that they never overflow.
 	maxNumber = 1 << 62
-	// claimMargin is how far the catalog revision skips ahead when this cluster takes over a store,
-	// because the other cluster may have written volume records newer than its last catalog.
+	// claimMargin is added to the revision counter when this cluster takes a backup store over from
+	// another. The other may have written higher revisions than its last catalog shows.
 	claimMargin = 1 << 20
 )
 
-// tokens is the state by which the cluster detects another cluster in its store (K30).
+// tokens tracks the ownership tokens that this cluster writes to its backup store. A token that it
+// did not write reveals that another cluster uses the store (K30).
 type tokens struct {
 	ownership record.Ownership
 	recent    []record.Token // by number
@@ -34,11 +35,11 @@ type tokens struct {
 	last      record.TokenNumber
 	claimed   record.TokenNumber // tokens up to this number were there at the last claim
 	confirmed record.Token       // in this generation
-	// confirmedAt is when a token was last confirmed without a conflict.
+	// confirmedAt is when the cluster last verified that it is the backup store's only owner.
 	confirmedAt time.Time
 }
 
-// store is an address with its last confirmed token.
+// store is a backup store's address, with the last ownership token known to be written there.
 type store struct {
 	address   string
 	confirmed record.Token
@@ -67,8 +68,8 @@ func highestToken(seen []record.Token) (n record.TokenNumber, err error) {
 	return n, nil
 }
 
-// detectConflict sets the ownership to Conflict if a listing of the store has another cluster's
-// token (K30).
+// detectConflict marks the backup store as shared (record.Conflict) if the ownership tokens seen in
+// it include one that another cluster wrote (K30).
 func (l *Ledger) detectConflict(seen []record.Token, newest record.TokenNumber) {
 	oldest := record.TokenNumber(0) // below it, the cluster has forgotten its own tokens
 	if len(l.recent) >= recentTokens {
@@ -87,8 +88,8 @@ func (l *Ledger) detectConflict(seen []record.Token, newest record.TokenNumber) 
 }
 
 // mayWriteTokens reports whether the cluster may write ownership tokens and catalogs to the store.
-// If a clone of the cluster also uses the store, only the probable original may. publishes marks
-// the original: it has confirmed a token since its leader started, which a clone has not.
+// If a cloned cluster shares the store, only the probable original may. The caller sets publishes
+// if this cluster has confirmed a token since its leader started, which a clone has not.
 func (l *Ledger) mayWriteTokens(publishes bool) bool {
 	return l.ownership == record.Owned || l.ownership == record.Conflict && publishes
 }
@@ -101,8 +102,8 @@ func (l *Ledger) draw(d *pb.Draw) error {
 	}
 	l.detectConflict(seen, newest)
 	last := l.LastToken()
-	// Hand out the same ownership token until it is confirmed, so that a store outage uses up only one
-	// token per Raft term.
+	// Reissue the last ownership token until it is confirmed as written to the backup store. Retries
+	// during a store outage then use up only one token per Raft term.
 	reusable := last != (record.Token{}) && last == record.TokenFromPB(d.GetReuse()) && last.Number == l.last && last.Number >= newest &&
 		!slices.ContainsFunc(l.stores, func(s store) bool { return s.confirmed == last })
 	if reusable || !l.mayWriteTokens(d.GetPublishes()) {

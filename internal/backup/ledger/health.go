@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// uploadGrace, plus backup-every, is how long a detached volume may wait for its upload before
-	// status reports it. An attached volume may be a minute behind, and a healthy cluster must have
-	// stored all writes older than two minutes.
+	// uploadGrace is added to the backup-every setting to give how long a detached volume may await
+	// its upload before status reports it. It is short because a volume may be a minute behind when it
+	// is detached, and a healthy cluster must have backed up all writes older than two minutes.
 	uploadGrace = 45 * time.Second
-	// lateAfter is how long a publication may be pending, or a task may keep failing, before status
-	// reports it.
+	// lateAfter is how long volume metadata may wait to be written to the backup store, or a backup
+	// task may keep failing, before status reports it.
 	lateAfter = time.Minute
-	// maxDateLag is how far the retention date may trail the wall clock before status reports it.
+	// maxDateLag is how far the date by which backups expire may lag real time before status says so.
 	maxDateLag = 30 * 24 * time.Hour
 
 	startGateway = "start a gateway that runs this release; it does this work automatically"
@@ -73,7 +73,7 @@ type finding struct {
 	do      string // may have VOLUME for the first of them
 }
 
-// report collects findings in the order in which they were first made.
+// report collects backup problems in the order found, each with the volumes that it affects.
 type report struct {
 	order   []finding
 	volumes map[finding][]string
@@ -134,7 +134,8 @@ func (s *Scheduler) Health(env *Env) (problems, warnings []metadata.Problem) {
 	return problems, warnings
 }
 
-// addProblem adds a problem or a warning to the result of Health. Commands in do are in backquotes.
+// addProblem adds a problem or warning to the backup's status. The argument what describes it, and
+// the argument do gives the remedy, with commands in backquotes.
 type addProblem func(code metadata.ProblemCode, warning bool, what, do string)
 
 func withDetail(what, detail string) string {
@@ -305,9 +306,8 @@ func (s *Scheduler) clusterHealth(env *Env, add addProblem) {
 	}
 }
 
-// overdueUpload is an upload that was still pending when its volume was opened again. The new gateway
-// counts its lag from the opening, so without this, reopening a volume would hide the missing writes
-// (K33).
+// overdueUpload tracks writes that were not backed up yet when their volume was opened again. The
+// new gateway measures its backup lag only from that opening, so it would not report them (K33).
 type overdueUpload struct {
 	since   time.Duration      // on the leader's monotonic clock
 	opening block.VolumeEpoch  // whose writes may be missing
@@ -353,8 +353,8 @@ func (s *Scheduler) caughtUp(env *Env, e *entry, d overdueUpload) bool {
 	return s.newestPoint(env, e) > d.point || e.running() && e.SessionOpening == e.Opened && env.holder(e).CaughtUp
 }
 
-// pruneOverdue forgets the uploads that have caught up. It must run often, because the next write makes
-// the gateway lag again.
+// pruneOverdue stops tracking reopened volumes whose backups have caught up. It must run often, or
+// it could miss that moment: the next write puts the backup behind again.
 func (s *Scheduler) pruneOverdue(env *Env) {
 	maps.DeleteFunc(s.overdue, func(id block.VolumeID, d overdueUpload) bool { return s.caughtUp(env, env.Ledger.entries[id], d) })
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
-// object identifies a pack in the cache. Scopes do not share entries, so that none can fail because
-// another's context ended.
+// object identifies a pack in the cache. Each Scope (a set of readers with one context) has its own
+// entries, so that canceling one scope cannot fail another's read.
 type object struct {
 	scope *Scope
 	key   objstore.Key

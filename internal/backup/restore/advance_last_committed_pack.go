@@ -16,8 +16,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// maxAdvanceAttempts bounds how often a command tries to advance a backup's committed head while
-// gateways or other commands keep moving it.
+// maxAdvanceAttempts limits a command's attempts to commit a backup's newest pack in the metadata
+// service, when gateways or other commands keep updating the same record.
 const maxAdvanceAttempts = 5
 
 func (c *Client) records() *client.Client { return client.New(c.Meta) }
@@ -69,7 +69,7 @@ func (c *Client) now(ctx context.Context) time.Time {
 // has committed as stored.
 func (r *tracked) covers(m pack.Moment) bool { return m.Number <= r.Head.Point.Number }
 
-// stopped returns why no gateway can begin to back the volume up, or nil.
+// stopped returns an error if the volume's backup is halted, as when another cluster wrote to it.
 func (r *tracked) stopped() error {
 	if r.Foreign != (record.Pack{}) {
 		return block.Errorf(block.Held, "another cluster has written to the backup of volume %s, so it has stopped. For details, run: sextant status", r.Name)
@@ -84,7 +84,7 @@ func (r *tracked) headIn(h *view.History) (pack.Moment, bool) {
 	return m, err == nil
 }
 
-// lastPack returns the name of the last log pack in the stored history, compacted or not.
+// lastPack returns the name of the newest pack uploaded for a volume, even if compacted since.
 func lastPack(s view.State) pack.Name {
 	switch {
 	case len(s.Log) > 0:
@@ -143,9 +143,9 @@ func (c *Client) checkOwn(ctx context.Context, p Point, atEnd bool) (Point, erro
 	return p, nil
 }
 
-// commit advances the backup's committed head to p, so that a gateway that takes the volume over
-// cannot drop p from the history (K32). It returns the record, which is nil if the backup has none.
-// Error kind: Behind: the head cannot be advanced that far.
+// commit has the metadata service record that the backup is stored up to restore point p, so that
+// the volume's next gateway cannot discard p (K32). It returns the backup's record, or nil if there
+// is none. Error kind: Behind: p cannot be committed.
 func (c *Client) commit(ctx context.Context, p Point) (*tracked, error) {
 	r, err := c.recordOf(ctx, p.At)
 	if err != nil || r == nil || r.covers(p.Moment) || r.Deletion != record.NotDeleting { // a deletion blocks pins anyway
@@ -180,7 +180,7 @@ func (c *Client) advance(ctx context.Context, p Point) (record.Record, error) {
 	return c.records().Advance(ctx, r, end)
 }
 
-// storedEnd returns the last pack of the stored history, with the newest complete point in its log.
+// storedEnd returns a backup's newest pack, and its newest complete, uncompacted restore point.
 func storedEnd(ctx context.Context, at view.Volume) (end record.Head, err error) {
 	reader := pack.NewReader()
 	state, err := at.Find(ctx, reader)

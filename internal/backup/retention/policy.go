@@ -43,8 +43,8 @@ func (p Policy) Expires(m pack.Moment, end time.Time) time.Time {
 	return end.Add(retention)
 }
 
-// Keep returns the restore points that have not expired. points must be complete and in order. Each
-// point ages from the time of the next one, and the last is always kept.
+// Keep returns the unexpired restore points. The input must be in order, and each point complete. A
+// point's age counts from when the next one superseded it, so the last is always kept.
 func (p Policy) Keep(points []pack.Moment, now time.Time) []pack.Moment {
 	var kept []pack.Moment
 	for i, m := range points {

@@ -142,7 +142,6 @@ func (n *Node) forgetDeadLeader() {
 	}
 }
 
-// logEnd returns the position at which this member's log ends.
 func (n *Node) logEnd() metadata.Position {
 	return logEnd(n.logs, n.snapshots, n.raft.LastIndex())
 }
@@ -230,7 +229,7 @@ func (n *Node) isClone(id metadata.MemberID, committed, now string) bool {
 	if committed == now || !n.answersAt(id, committed, cloneCheckTimeout) {
 		return false
 	}
-	// A pre-vote request for term 0 gets a reply and changes nothing.
+	// Use a pre-vote request for term 0 as a ping: it gets a reply, and changes no Raft state.
 	ask, answer := &raft.RequestPreVoteRequest{RPCHeader: n.rpcHeader()}, raft.RequestPreVoteResponse{}
 	err := n.transport.RequestPreVote(raft.ServerID(id), raft.ServerAddress(committed), ask, &answer)
 	return err != nil || string(answer.Addr) != now
@@ -252,7 +251,8 @@ func (n *Node) candidateMoved(h raft.RPCHeader) (committed string, moved bool) {
 	return "", false
 }
 
-// needsCloneCheck reports whether filterRequest has to check for a clone of the request's sender.
+// needsCloneCheck reports whether this is a vote request from a member at an unexpected address.
+// The sender may then be a clone of a member that is still running.
 func (n *Node) needsCloneCheck(request any) (long bool) {
 	switch r := request.(type) {
 	case *raft.RequestVoteRequest:

@@ -59,15 +59,15 @@ type voteGate struct {
 type roster struct {
 	nodes  map[block.DiskID]*reporter // the active segment daemons
 	others map[metadata.MemberID]*peerMember
-	// members lists all members, including this one. It is needed because Raft does not apply the
-	// log to the state until there is a leader.
+	// members lists all Raft members, including this one. The state machine cannot supply the list at
+	// startup, because Raft applies no log entries until there is a leader.
 	members []metadata.Member
 	// needsLeader is set if the data directory is new or has lost its Raft log. The member then cannot
 	// know which processes to hear from, so it may vote only once a leader has caught it up.
 	needsLeader bool
 }
 
-// reporter is a segment daemon that can tell this member how far the log was committed.
+// reporter is a segment daemon. Its calls carry the highest Raft commit position that it has seen.
 type reporter struct {
 	id     block.NodeID
 	zone   block.Zone
@@ -93,7 +93,6 @@ func enoughReporters(all []*reporter) bool {
 	return 2*missing <= len(all) || len(called) >= 2 && missing-mostInZone <= 1
 }
 
-// reportersNeeded explains enoughReporters to an operator.
 func reportersNeeded(called, all int) string {
 	return fmt.Sprintf("%d of %d have connected, %d are needed (fewer if the rest are in one lost zone)", called, all, (all+1)/2)
 }
@@ -147,8 +146,8 @@ func (g *voteGate) behindLocked(end metadata.Position) bool {
 	return end.Less(g.mu.floor)
 }
 
-// awaitedLocked returns "" if all other members have reported their log ends and none is beyond end.
-// Otherwise it describes what this member is waiting for.
+// awaitedLocked returns "" if all other Raft members have reported their last log position, and
+// none is ahead of the given one. Otherwise it describes what this member is waiting for.
 func (g *voteGate) awaitedLocked(end metadata.Position) string {
 	reported := 0
 	var pending []string
@@ -205,14 +204,14 @@ func (g *voteGate) recordCall(seen metadata.Position, disk block.DiskID, from st
 	}
 }
 
-// startupMembers returns the members that the directory listed at startup.
+// startupMembers returns the Raft members that were recorded on disk when this member started.
 func (g *voteGate) startupMembers() []metadata.Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.mu.members)
 }
 
-// peerAddresses returns the API addresses of the other members that the directory listed at startup.
+// peerAddresses returns the API addresses of the other Raft members, as found on disk at startup.
 func (g *voteGate) peerAddresses() (addrs []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -222,8 +221,8 @@ func (g *voteGate) peerAddresses() (addrs []string) {
 	return addrs
 }
 
-// listedNoNodes reports whether the directory had a log, but listed no segment daemons, when this
-// member started.
+// listedNoNodes reports whether this member started with an intact Raft log that records no active
+// segment daemons.
 func (g *voteGate) listedNoNodes() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

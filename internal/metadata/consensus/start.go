@@ -58,7 +58,6 @@ func (n *Node) listenRaft() (net.Listener, error) {
 
 func newClusterID() block.ClusterID { return block.ClusterID(metadata.NewVolumeID()) }
 
-// fetchClusterID asks the members at addrs for their cluster id.
 func fetchClusterID(ctx context.Context, addrs []string, p *certs.Peers) (block.ClusterID, error) {
 	c, err := metadata.Dial(addrs, metadata.Options{Timeout: clusterIDTimeout, Peers: p})
 	if err != nil {
@@ -180,7 +179,6 @@ func (n *Node) bootstrap(cfg *raft.Config) error {
 	return nil
 }
 
-// voters returns the number of voters in Raft's latest configuration.
 func (n *Node) voters() (count int) {
 	for _, s := range n.servers() {
 		if s.Suffrage == raft.Voter {

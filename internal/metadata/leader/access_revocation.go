@@ -21,7 +21,8 @@ const (
 	// fenceTimeout is how long a daemon may take to fence a volume's gateway, by opening the
 	// volume, before another daemon is asked.
 	fenceTimeout = 3 * time.Second
-	// fencesPerHeartbeat spreads the volumes of a dead gateway over several daemons.
+	// fencesPerHeartbeat limits the volumes that one heartbeat reply asks a segment daemon to fence,
+	// so that several daemons share the volumes of a dead gateway.
 	fencesPerHeartbeat = 16
 	// confirmsPerRound bounds the ConfirmAccess commands that one check of revocations proposes, so
 	// that a backlog of them, as after an upgrade, does not delay the fencing of gateways.
@@ -77,7 +78,7 @@ type fences struct {
 	attempts map[block.VolumeID][]attempt // each daemon's latest attempt, oldest first
 }
 
-// attempt is an order to fence a volume.
+// attempt records that a segment daemon was asked to fence a volume's gateway, and when.
 type attempt struct {
 	metadata.NodeStart
 	at time.Time
@@ -106,8 +107,8 @@ func (f *fences) plan(due []block.VolumeID, nodes []metadata.Node, now time.Time
 	})
 }
 
-// forget drops the attempts to fence a volume's gateway once the new access list is enforced, so
-// that later deaths of the daemons that made them are not blamed on the volume.
+// forget clears the fencing attempts for a volume whose new access list is now enforced. Otherwise,
+// if a daemon that made one crashed later, the volume would be suspected of causing the crash.
 func (f *fences) forget(id block.VolumeID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -129,7 +130,7 @@ func (f *fences) dropLocked(drop func(attempt) bool) {
 	}
 }
 
-// assign returns the volumes that the sender of a heartbeat is to fence.
+// assign returns the volumes whose gateways the segment daemon that sent h is to fence.
 func (f *fences) assign(h *metadata.Heartbeat, now time.Time) (ids [][]byte) {
 	if h.Level < state.RevocationLevel {
 		return nil

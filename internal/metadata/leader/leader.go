@@ -57,7 +57,7 @@ type Leader struct {
 
 	// maintenanceMu serializes the decisions whether a node may be stopped for maintenance.
 	maintenanceMu sync.Mutex
-	// beginBackupMu serializes the decisions whether a gateway may start the backup in a directory.
+	// beginBackupMu ensures that only one gateway is allowed to initialize a new backup store.
 	beginBackupMu sync.Mutex
 }
 
@@ -78,7 +78,7 @@ func New(raft Consensus, cfg Config) *Leader {
 	return ld
 }
 
-// BeginTerm forgets everything that was not committed.
+// BeginTerm discards the leader's in-memory state when this member starts a term as Raft leader.
 func (ld *Leader) BeginTerm(t consensus.Term) {
 	ld.mem.reset(t)
 	ld.health.reset()
@@ -113,7 +113,6 @@ func (ld *Leader) Now() time.Time { return ld.clock.Now() }
 
 const periodicEvery = 10 * time.Second
 
-// runPeriodic runs the periodic work until the leadership term ends.
 func (ld *Leader) runPeriodic(ctx context.Context) {
 	var level upgradeTimer
 	counted, grown := time.Now(), make(growth)

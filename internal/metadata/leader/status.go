@@ -173,10 +173,10 @@ func (ld *Leader) findBlockedGroups(vs *metadata.VolumeStatus, marks *state.Mark
 	slices.Sort(r.Lost)
 }
 
-// reducible reports whether it would help a volume to drop a failed zone from its groups' quorum
-// sets. That is so if some groups with copies in the zone have not dropped it yet, and each of them
-// could drop it and then write. marks holds two sets of nodes: the zone's nodes, and the other unusable
-// nodes.
+// reducible reports whether dropping a failed zone from the volume's quorums would let it write.
+// That is so if some groups still count copies in that zone, and each of them could drop those and
+// then reach its smaller write quorum. The argument marks holds two sets of nodes: those of the
+// failed zone, and all other unusable ones.
 func (ld *Leader) reducible(v *metadata.Volume, marks *state.Marks) bool {
 	if on, _ := ld.countMarkedNodes(v.ID, marks); on == 0 {
 		return false

@@ -71,7 +71,6 @@ func (s *Store) mounted(prefix string, list func() error) error {
 	return err
 }
 
-// listing collects one page.
 type listing struct {
 	s             *Store
 	cache         dircache.Cache

@@ -18,7 +18,6 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
-// codeOf returns the server's error code, or the empty string.
 func codeOf(err error) string {
 	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		return api.ErrorCode()
@@ -158,7 +157,6 @@ func (s *Store) regionAdvice(region string) string {
 	return fmt.Sprintf("the bucket is in region %s: the address is %s", region, at)
 }
 
-// unwrapSDKError strips the SDK's wrapping from an error.
 func unwrapSDKError(err error) error {
 	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		return fmt.Errorf("%s (%s)", api.ErrorMessage(), api.ErrorCode())
