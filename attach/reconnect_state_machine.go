@@ -230,7 +230,6 @@ func (m *stateMachine) whileSwitching(now Time, what eventKind) actions {
 	return actions{}
 }
 
-// retryLater discards the new socket, and backs off before the next attempt.
 func (m *stateMachine) retryLater(now Time) actions {
 	m.backOff(now)
 	return actions{discard: true}

@@ -112,7 +112,7 @@ func (k *Supervisor) grow(size block.ByteCount) {
 	if size <= k.Status().Size || k.machine.phase != phaseUp {
 		return
 	}
-	// Check blocks while another nbd device is being resized, so test the socket only after it.
+	// Driver.Check blocks while another nbd device is being resized, so test the socket afterward.
 	if k.cfg.Driver.Check(k.device.Index, k.device.backend()) != nil || k.checkSocket() != evTick {
 		return
 	}

@@ -221,7 +221,6 @@ func (k *Supervisor) Keep(ctx context.Context) error {
 	}
 }
 
-// nextEvent returns the next input for the state machine, or false if ctx has ended.
 func (k *Supervisor) nextEvent(ctx context.Context, tick <-chan time.Time) (event, bool) {
 	changes := k.changes
 	if !k.machine.canSwitch() {
@@ -360,7 +359,7 @@ type Status struct {
 	Since   time.Time       `json:"since"`   // when Gateway last changed
 	Changes int             `json:"changes"` // number of reconnects
 	Last    string          `json:"last"`    // the reason for the last reconnect, or why there is no gateway
-	// Gateways and Patience are the helper's settings.
+	// Gateways and Patience are the helper process's gateway list and I/O timeout.
 	Gateways []greet.Address `json:"gateways"`
 	Patience time.Duration   `json:"patience"`
 	// Outdated is set if another client wrote to the volume while this one had no gateway, so that

@@ -203,7 +203,6 @@ func (d *daemon) stopWaiting() {
 	}
 }
 
-// close marks the daemon not ready and stops the HTTP server.
 func (d *daemon) close() {
 	d.ready.Store(false)
 	d.stopWaiting()

@@ -120,7 +120,6 @@ func runSegment(c *cli.Context) error {
 	return d.wait(c.Context, s.Done(), s.Err)
 }
 
-// segmentConfig fills in the configuration that all segment daemons share.
 func segmentConfig(log *slog.Logger, cfg segmentd.Config) segmentd.Config {
 	cfg.FS = vfs.OS()
 	cfg.Clock = clock.Real()

@@ -96,7 +96,6 @@ func (w *hotLog) refusePayloads(err error) {
 	w.compactLocked()
 }
 
-// waitingSegments is the set of segments whose records are waiting for space.
 type waitingSegments map[*Segment]bool
 
 // mustWait reports whether the queued request t must wait for disk space. It must if it carries
@@ -128,8 +127,8 @@ func (h *waitingSegments) mustWait(t *Ticket) bool {
 // last file is full.
 type writeThrottle struct {
 	on atomic.Bool
-	// credit is the bytes freed minus the bytes written since throttling began. It stays between
-	// minCredit and maxCredit.
+	// credit is the bytes that the cleaner has freed minus the bytes that clients have written since
+	// throttling began. It stays between minCredit and maxCredit.
 	credit atomic.Int64
 	// suspended is set while the cleaner logs which files it has emptied. Throttling that write
 	// would delay the reuse of those files.

@@ -64,7 +64,7 @@ func (a *allocator) newFooterBuilder(from, file format.PageNo) footerBuilder {
 	return footerBuilder{from: from, none: file < a.footerFrom}
 }
 
-// size returns the bytes of batch headers for the footer, estimating those not yet read from disk.
+// size estimates the bytes of batch headers that the file's footer will repeat, read or not yet.
 func (fb *footerBuilder) size() int {
 	return len(fb.p) + int(fb.from-min(fb.from, format.HeaderCopies))*headerBytesPerPage
 }

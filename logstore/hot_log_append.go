@@ -298,9 +298,9 @@ func (w *hotLog) apply() {
 	}
 }
 
-// settleStatuses tracks, after each batch, which segments have LSNs or an epoch that are not logged
-// yet. Those are logged when the log goes idle, in a batch that ends with a SYNCMARK record. It
-// schedules another such batch if needed.
+// settleStatuses runs after each batch. When the log goes idle, a final batch records each changed
+// segment's LSNs and epoch, and ends with a SYNCMARK record. settleStatuses tracks which segments
+// still need that, and schedules another such batch if necessary.
 func (w *hotLog) settleStatuses() {
 	if !w.batch.hasSyncMark {
 		w.store.syncMarker.noteBatch()
@@ -369,8 +369,8 @@ func (w *hotLog) rollOver(class writerClass) error {
 	return w.store.seal(&old)
 }
 
-// setApplied stores in at the position up to which h's log has been applied to the indexes. After a
-// rollover, this must happen before the previous file can be freed.
+// setApplied sets *at to the position of log head h, to record that the indexes include everything
+// before it. After a switch to a new log file, this must happen before the old one can be freed.
 func (s *Store) setApplied(at *ckpt.Position, h *head, last format.BatchSeq) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -390,7 +390,6 @@ func (s *Store) seal(old *head) error {
 	return diskError(old.writer.Close(), "closing", old.file.name)
 }
 
-// addFile makes a log file visible to readers.
 func (s *Store) addFile(f *logFile) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -456,7 +455,8 @@ func (m *syncMarker) run(stop <-chan struct{}) {
 	})
 }
 
-// write logs an empty record that proves earlier batches durable, and each changed segment's LSNs.
+// write logs a SYNCMARK, an empty record that proves earlier batches durable. Its batch also
+// records the LSNs of each changed segment.
 func (m *syncMarker) write() error {
 	return m.store.logInternal(nil, &internalRecord{d: format.Descriptor{Type: format.TypeSyncMark}})
 }

@@ -49,7 +49,7 @@ type logFile struct {
 	deadSince time.Time
 	// moved is how many times the cleaner has already moved the blocks now in this file, if known.
 	moved reclaim.Moves
-	// knownSegment caches a segment that is known to have changes in this file, or is 0.
+	// knownSegment caches the last segment found to have changes in this log file, or is 0.
 	knownSegment format.SegIndex
 
 	mu struct {
@@ -115,7 +115,7 @@ func (f *logFile) unpin() error {
 	return err
 }
 
-// goneError returns the reason why f cannot be pinned. Error kinds: NotFound, Closed.
+// goneError returns why no reference to f can be taken any more. Error kinds: NotFound, Closed.
 func (f *logFile) goneError() error {
 	if f.onRelease.Load() != nil {
 		return block.Errorf(block.NotFound, "log file %s has been freed by garbage collection", f.name)
@@ -244,11 +244,10 @@ func readHeader(r vfs.File, name string) (h format.FileHeader, bad int, err erro
 type fileTable struct {
 	all  []*logFile
 	seqs []format.FileSeq // the numbers of all, to search without touching the files
-	// named lists, in ascending order, the files that other files' headers name as predecessor.
+	// named holds the sorted numbers of the log files that another file's header gives as predecessor.
 	named []format.FileSeq
 }
 
-// find returns the file numbered seq, or nil.
 func (t *fileTable) find(seq format.FileSeq) *logFile {
 	if i, ok := slices.BinarySearch(t.seqs, seq); ok {
 		return t.all[i]
@@ -271,7 +270,6 @@ func (t *fileTable) without(f *logFile) *fileTable {
 	return &fileTable{deleted(t.all, i), deleted(t.seqs, i), deleted(t.named, k)}
 }
 
-// newest returns the highest file number, or 0 if there are no files.
 func (t *fileTable) newest() format.FileSeq {
 	if len(t.seqs) == 0 {
 		return 0

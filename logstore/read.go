@@ -29,7 +29,7 @@ type Run struct {
 type ReadResult struct {
 	// Buf is the caller's buffer. It must have room for all blocks of the range.
 	Buf []byte
-	// Gentle limits the number of disk reads in flight. A hundred concurrent reads would delay
+	// Gentle limits this read to a few disk requests at a time. A hundred concurrent ones would delay
 	// writers that are waiting for a flush.
 	Gentle bool
 	// Held reads whatever the index holds as of the LSN, even if the segment lacks records up to

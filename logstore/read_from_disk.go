@@ -17,7 +17,7 @@ const (
 	maxSpan = format.PageNo(1 * block.MiB / format.PageSize)
 	// maxVecs limits the buffers of one read call, including those for gaps.
 	maxVecs = vfs.MaxPieces
-	// gentleSpans is the number of read calls in flight if ReadResult.Gentle is set.
+	// gentleSpans limits the concurrent disk requests of a low-priority read (ReadResult.Gentle).
 	gentleSpans = 4
 )
 
@@ -139,7 +139,6 @@ func (r *ReadResult) mayProbeCache() bool {
 	return true
 }
 
-// readCached reads p from the page cache, and reports whether all of it was there.
 func (p *piece) readCached(r *ReadResult) bool {
 	return p.file.reader.ReadCached(r.at(p), offset(p.page)) == p.n*block.Size
 }

@@ -215,7 +215,7 @@ func (m *headerMap) before(p format.PageNo) (from format.PageNo, n int) {
 
 const allOnes = 1<<64 - 1
 
-// last returns the last page below p whose bit is set or, if flip is all ones, clear.
+// last returns the last page below p whose bit is set (if flip is 0) or clear (if it is all ones).
 func (m *headerMap) last(p format.PageNo, flip uint64) (format.PageNo, bool) {
 	if int(p/64) >= len(m.words) {
 		return 0, false

@@ -30,7 +30,7 @@ type Scrubbed struct {
 // ScrubEnd returns the number of the newest file, which is the last file of a pass that starts now.
 func (s *Store) ScrubEnd() uint32 { return uint32(s.files.Load().newest()) }
 
-// ScrubLeft returns the number of bytes from at to the end of file last.
+// ScrubLeft returns the bytes left to scrub from position at through the log file numbered last.
 func (s *Store) ScrubLeft(at ScrubAt, last uint32) (n block.ByteCount) {
 	for _, f := range s.files.Load().all {
 		from, end := format.PageNo(0), format.PageNo(f.end.Load())

@@ -35,7 +35,7 @@ type Member struct {
 }
 
 const (
-	// AwayAfter is how long a member may fail to answer before it counts as down (H18).
+	// AwayAfter is how long a Raft member may fail to answer before it counts as down (H18).
 	AwayAfter = 3 * time.Second
 	// DiskHangs is how long a write to a member's Raft log may take before the disk counts as hung.
 	// A leader with a hung disk pauses (H15).
@@ -154,8 +154,8 @@ type Status struct {
 
 // Remedies says which operator commands would help a degraded volume and be accepted now (L9).
 type Remedies struct {
-	// Reduce lists the unusable zones that every group of the volume could drop in order to accept
-	// writes again.
+	// Reduce lists the failed zones that every group of the volume could drop from its quorum set, so
+	// that it accepts writes again.
 	Reduce []block.Zone
 	// Restore is set if the volume's groups that have dropped a zone can add back all their copies.
 	Restore bool

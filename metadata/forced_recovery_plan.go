@@ -49,8 +49,8 @@ type TrustPlan struct {
 	// from peers, or hold copied blocks newer than the LSN Reached. Each copy in either list is
 	// replaced by an empty one on the same node.
 	Lost, Rebuild []int
-	// Voters is the new quorum set, and Joined are its members that were not in the old set. Both are
-	// empty if no copy changes, or if the cluster version is below SurvivorsLevel.
+	// Voters is the group's new quorum set, and Joined are its members that were not in the old set.
+	// Both are empty if no copy changes, or if the cluster version is too low (see SurvivorsLevel).
 	Voters, Joined []int
 	// AtRisk is set if acknowledged writes may exist on none of the usable copies.
 	AtRisk bool
@@ -113,7 +113,7 @@ type survivors struct {
 
 func (s *survivors) votes(i int) bool { return slices.Contains(s.p.Sets[0], i) }
 
-// count returns the number of voters that satisfy f.
+// count returns how many copies in the group's (old) quorum set satisfy f.
 func (s *survivors) count(f func(*CopyStand) bool) (n int) {
 	for _, i := range s.p.Sets[0] {
 		if f(&s.stands[i]) {
@@ -139,7 +139,7 @@ func (s *survivors) fencesAll() bool {
 	return s.p.GivenUp > 0 && s.count(func(c *CopyStand) bool { return c.SCL.Epoch() > s.p.GivenUp }) == 0
 }
 
-// checkNeed returns ErrNoTrustNeeded if the voters that answer can open the group.
+// checkNeed returns ErrNoTrustNeeded if the group can be opened without a forced recovery.
 func (s *survivors) checkNeed() error {
 	present := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent })
 	whole := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent && !c.Damaged })

@@ -54,16 +54,16 @@ type NodeRegistration struct {
 	Format   uint32          // format of the data directory
 	Session  Session         // if zero, the Client fills in its own
 	Cluster  block.ClusterID // the cluster that the directory belongs to; zero if it is new
-	// Level is the newest cluster version that the daemon supports. Length is the length of its log,
-	// which reveals a data directory that was rolled back. The service admits such a daemon with its
-	// copies marked stale. A daemon below version 5 reports no Length and cannot mark its copies, so
-	// after a rollback the service refuses it.
+	// Level is the newest cluster version that the daemon supports. Length is the length of the
+	// daemon's log; a shorter log than before means that its data directory was rolled back. The
+	// metadata service then admits the daemon only with its copies marked stale. A daemon below
+	// version 5 reports no Length and cannot mark its copies, so after a rollback it is refused.
 	Level  uint32
 	Length block.LogLength
 	// Doubted is set if the daemon has marked all its segments as stale, because its data directory
 	// was rolled back and may have lost acknowledged writes (D3).
 	Doubted bool
-	// Machine is the machine that the daemon runs on (H10), or empty if it reports none.
+	// Machine is the host that the daemon runs on (H10), or empty if it reports none.
 	Machine string
 	// Former lists the session ids of earlier starts from this data directory, back to at least the
 	// last start that the service admitted. The service thus recognizes a diverged copy of the
@@ -203,15 +203,15 @@ type Heartbeat struct {
 	// Writers are the gateways that have contacted the node's copies since the last heartbeat, and so
 	// are alive even if they have lost their lease (L13). There are at most MaxVolumes.
 	Writers []ActiveWriter
-	// Machine names the machine that the daemon runs on. The service stores it at registration, but
-	// not below cluster version 5, so a daemon that registered then has to register again.
+	// Machine is the daemon's host. The metadata service stores it only at registration, and only from
+	// cluster version 5 on, so a daemon that registered before that has to register again.
 	Machine string
 	// Whole acknowledges HeartbeatReply.Whole. It lists the volumes for which all segments on this
 	// node have recorded that the restore from the backup is complete.
 	Whole []block.VolumeID
 }
 
-// VolumeUse is what a node stores of one volume.
+// VolumeUse is how many copies and bytes of one volume a node stores.
 type VolumeUse struct {
 	Volume block.VolumeID
 	Copies int // copies of its groups
@@ -230,8 +230,8 @@ type HeartbeatReply struct {
 	Drop []SegmentRef
 	// Scrub asks the node to start a scrub pass now.
 	Scrub bool
-	// Length is the greatest length of its on-disk log that this daemon process has ever reported. If
-	// the log is now shorter, the machine was rolled back, memory included (D5).
+	// Length is the greatest log length that this daemon process has reported. If the daemon's log is
+	// now shorter, its host was rolled back, memory included, as to a VM snapshot (D5).
 	Length block.LogLength
 	// Trust lists the stale segments that an operator has declared complete.
 	Trust []TrustedSegment
@@ -241,8 +241,8 @@ type HeartbeatReply struct {
 	// Grown lists the volumes whose name, size, access list or keys have changed. The node must
 	// refresh the copy of that metadata that it stores with each segment (see Card).
 	Grown []block.VolumeID
-	// Whole lists the volumes that have copied all their data from the restore point that they were
-	// created from. The node must record that in their segment descriptors.
+	// Whole lists the restored or cloned volumes that have finished copying their data from the
+	// backup. The node must record that in the metadata that it stores with their segments.
 	Whole []block.VolumeID
 	// Ask lists nodes that the leader does not hear from. This node should report whether it can
 	// reach them (H7).
@@ -339,8 +339,8 @@ type Node struct {
 	// Certificate is the days until the node's certificate expires, or 0 if that is not soon (C4).
 	// Clients see it only in Problems.
 	Certificate int
-	// Unsure counts the node's copies that report that they may lack acknowledged data. Clients see
-	// it only in Problems.
+	// Unsure counts the node's copies that may have lost acknowledged writes, by their own report. It
+	// is not sent to API clients, which see only the resulting Problems.
 	Unsure UnsureCopies
 	// Revoked is set if a call has presented a revoked certificate of this node since the node was
 	// last heard from. Clients see this only in Problems.

@@ -49,13 +49,13 @@ func (e Event) Upgraded() Event {
 	return e
 }
 
-// legacyCommand matches a command in advice. It ends at the punctuation where the sentence continues.
+// legacyCommand matches a sextant command line in an old release's advice text, up to punctuation.
 var legacyCommand = regexp.MustCompile(`\bsextant(?: [^\s;:,()']+(?:[:,][^\s;:,()']+)*)+`)
 
-// legacyCommands returns the commands in the advice of a problem that has no code.
+// legacyCommands extracts the command lines from a problem's advice, as an old release words it.
 func legacyCommands(advice string) []string { return legacyCommand.FindAllString(advice, -1) }
 
-// legacyRebuild returns the rebuild schedule in the advice of a problem that has no code.
+// legacyRebuild parses from an old release's advice text when a failed node's copies are rebuilt.
 func legacyRebuild(advice string) (r Rebuild) {
 	if _, why, found := strings.Cut(advice, "its copies are not made anew: "); found { // released spelling
 		r.Why, _, _ = strings.Cut(why, "; if it is lost for good")

@@ -105,8 +105,8 @@ func (p *Problem) Advice() (pieces []Piece) {
 	return pieces
 }
 
-// EventCodeLevel is the first cluster version that stores the codes of events. Below it, events are
-// proposed in their Legacy form, so that members of all releases store the same bytes.
+// EventCodeLevel is the first cluster version that stores an EventCode with each event. Below it,
+// events are proposed as text only (Event.Legacy), so that all Raft members store the same bytes.
 const EventCodeLevel = 7
 
 // Event is an entry in the cluster's event history. The metadata service keeps the most recent

@@ -24,7 +24,7 @@ const (
 type pool struct {
 	max  int64
 	used atomic.Int64
-	// extra is the sum of the allowances in use, and maxExtra its limit.
+	// extra is the memory in use from all connections' private allowances, and maxExtra its limit.
 	extra    atomic.Int64
 	maxExtra int64
 	parked   atomic.Int32 // len(mu.parked), readable without the lock
@@ -124,8 +124,8 @@ func (b *budget) tryTake(n int64) bool {
 	return true
 }
 
-// takeExtra charges n bytes to the connection's private allowance of memory. It fails unless
-// another n bytes stay free under the cap on all allowances, so that large requests fail first.
+// takeExtra charges n bytes to the connection's private memory allowance. The sum of all allowances
+// is capped, and n more bytes must stay free under that cap, so that large requests fail first.
 func (b *budget) takeExtra(n int64) bool {
 	if b.extra.Load()+n > connAllowance || mutant.On(mutant.NoReservedMemory) || !addUpTo(&b.pool.extra, n, b.pool.maxExtra-n) {
 		return false
@@ -186,7 +186,7 @@ func (b *budget) within(n int64) bool {
 	return b.requests.Load() < b.maxRequests && (held == 0 || held+n <= b.maxBytes)
 }
 
-// park registers for wake-ups from the pool and from the connection itself.
+// park registers b to be woken when its own connection or any other releases memory.
 func (b *budget) park() {
 	p := b.pool
 	p.mu.Lock()
@@ -217,7 +217,6 @@ func (b *budget) releaseBytes(n int64) {
 	}
 }
 
-// releaseRequest releases a request and its remaining n bytes.
 func (b *budget) releaseRequest(n int64) {
 	b.requests.Add(-1)
 	if n > 0 {

@@ -58,7 +58,7 @@ type pullProgress struct {
 	total, left atomic.Int64
 }
 
-// report returns the pull's progress. If f is nil, no pull is running, and the report is zero.
+// report returns the progress of a catch-up from peers. It is zero if f is nil (none is running).
 func (f *pullProgress) report(now time.Time) (r PullReport) {
 	if f == nil {
 		return r
@@ -120,7 +120,7 @@ func (x *peerTraffic) runPull(h *replica, upTo block.LSN, donor *wireclient.Peer
 	}
 }
 
-// run executes the machine's effects until the pull is done or has failed.
+// run performs the catch-up state machine's I/O until the catch-up is done or has failed.
 func (p *puller) run(begin pull.Input, donor *wireclient.Peer) error {
 	var saver sync.WaitGroup
 	saver.Go(p.save)
@@ -209,7 +209,7 @@ func (p *puller) call(f func() event) {
 	p.tasks.Go(func() { p.send(f()) })
 }
 
-// send hands an event to the machine, unless the pull is over.
+// send passes an event to the catch-up state machine, unless the catch-up is over.
 func (p *puller) send(e event) {
 	select {
 	case p.events <- e:

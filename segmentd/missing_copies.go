@@ -70,7 +70,6 @@ func (s *Server) findMissing(v block.VolumeID) (copies []SegmentRef, err error) 
 	}
 }
 
-// set replaces the list of a volume's missing copies.
 func (m *missingCopies) set(v block.VolumeID, copies []SegmentRef) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -131,8 +131,8 @@ func (c *conn) handlePing(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// admitPlain handles a PING, or a JOIN if joins is set. It adds the reply to the batch r, which is
-// sent only once the message's epoch is durable, even if an earlier message logged that epoch.
+// admitPlain handles a PING, or a JOIN if joins is set. It adds the reply to r, a batch of replies
+// that is sent only once the message's volume epoch is durable on this segment.
 func (c *conn) admitPlain(r *round, rep *replica, tag wire.Tag, id *wire.Identity, p wire.Progress, joins bool) {
 	rep.mu.Lock()
 	v := segment.Verdict{Refuse: rep.mu.core.Hears(id, c.serial)}

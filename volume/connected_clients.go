@@ -292,9 +292,10 @@ func (l attachmentList) mayReconnect(client string) bool {
 	return len(l) == 0 || slices.ContainsFunc(l, func(a metadata.Attachment) bool { return a.Client == client })
 }
 
-// isWriter reports whether client can write without first barring other machines from reconnecting.
-// A client with an attachment id can if it has written before: the others then expect its writes,
-// as in a cluster file system. A client without one can if the list names no machines.
+// isWriter reports whether client may write without first revoking other machines' right to
+// reconnect. A client with an attachment id may if it has written before: the others then expect
+// its writes, as in a cluster file system. A client without an id may if the list names no
+// machines.
 func (l attachmentList) isWriter(client string, attached bool) bool {
 	if !attached {
 		return !slices.ContainsFunc(l, func(a metadata.Attachment) bool { return a.Client != "" })

@@ -14,8 +14,8 @@ import (
 // new blocks are accepted too, up to a limit: file systems use long writes for files.
 
 const (
-	// Writes below shortWrite blocks may allocate space on full disks, as they may be journal writes.
-	// It is 128 KiB, the size into which the kernel splits longer writes.
+	// shortWrite is 128 KiB, the size into which the kernel splits longer writes. A shorter write may
+	// be to a file system's journal, so it may allocate space even on full disks.
 	shortWrite block.Count = 32
 	// newBlockShare limits the space that short writes may add while the disks are full to
 	// 1/newBlockShare of the group's size. The disks keep a larger margin than that (protocol
@@ -42,13 +42,13 @@ func (g *group) checkOverwriteLocked(r *record) {
 	g.v.jobs.add(read.begin) // deferred, because the group's lock is held
 }
 
-// pieceDone is called with the segment's reply. The group's lock may be held.
+// pieceDone receives the segment's answer on which blocks exist. The group's lock may be held.
 func (o *overwriteCheck) pieceDone(_ *outbox, err error) {
 	o.g.v.jobs.add(func(b *outbox) { o.issue(b, err) })
 }
 
-// issue retries a write that was refused for lack of space, now known to be an overwrite or not. A
-// second refusal is final.
+// issue retries a write that was refused for lack of space, once a segment has reported which of
+// its blocks already exist. A second refusal is final.
 func (o *overwriteCheck) issue(b *outbox, err error) {
 	g := o.g
 	g.mu.Lock()

@@ -99,7 +99,7 @@ func (v *readVerifier) encode(m quorum.Member, tag wire.Tag) []batchwriter.Piece
 	return []batchwriter.Piece{{Head: r.Append(nil, typ, tag)}}
 }
 
-// reject discards the reply that could not be confirmed, so that the read continues with another copy.
+// reject discards a read reply that no other copy confirmed, so that the read tries another copy.
 func (v *readVerifier) reject(b *outbox, err error) {
 	v.repair.release()
 	v.o.unclaim()
@@ -153,8 +153,8 @@ func (v *readVerifier) failed(b *outbox, _ *link, _ error, _ *wire.Refuse) {
 
 func (v *readVerifier) skipped(b *outbox, l *link) { v.failed(b, l, nil, nil) }
 
-// overdue asks another copy if the daemon is unresponsive. If the volume is closed or fenced, it
-// fails the read.
+// overdue is called when the copy on link l is late in confirming a read. It asks another copy if
+// that daemon is unresponsive. If the volume is closed or fenced, it fails the read.
 func (v *readVerifier) overdue(b *outbox, l *link) {
 	switch dead := v.o.g.v.ended(); {
 	case dead != nil && v.claim():
@@ -209,8 +209,8 @@ type readRepair struct {
 	data       *slab.Buffer // the blocks that have data, without holes and zeroes
 }
 
-// newRepair copies a reply before it is decrypted and unpacked. It returns nil if no member needs
-// repair.
+// newRepair saves a good read reply, before it is decrypted and unpacked, for repairing the members
+// that reported these blocks as damaged. It returns nil if there are none.
 func (o *readOp) newRepair(d *wire.Data, data []byte) *readRepair {
 	o.mu.Lock()
 	damaged := o.mu.corrupt

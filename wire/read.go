@@ -46,8 +46,8 @@ type Read struct {
 	// is TypeRuns, or TypeSealedRuns for encrypted blocks. A daemon whose feature level is below
 	// SealsLevel closes the connection.
 	Bare bool
-	// Since, if not zero, tells a repair read (Mending) that the wanted block version was current from
-	// this LSN up to At. Both are committed. It requires feature level VersionsLevel.
+	// Since, if not zero, tells the segment in a repair read that the wanted block version was current
+	// from this LSN up to the LSN Read.At. Both are committed. It needs feature level VersionsLevel.
 	Since block.LSN
 }
 

@@ -64,8 +64,8 @@ type Detached struct {
 	Keys      restore.Unlocker
 }
 
-// volumeConfig returns the configuration with which a command opens volumes. Any client may take
-// such a volume over.
+// volumeConfig returns the configuration with which a CLI command opens a detached volume. A client
+// that attaches meanwhile may take the volume over from the command.
 func (d Detached) volumeConfig(ctx context.Context, description string) (volume.Config, block.ClusterID, error) {
 	info, err := d.Metadata.ClusterInfo(ctx)
 	if err != nil {

@@ -73,7 +73,7 @@ const (
 	PartialWriteUnlocked      Mutant = "partial-write-unlocked"       // other writes can change the block during a sub-block write (B1)
 )
 
-// Mutants of the rules on stale state, which the simulator detects.
+// Deliberate bugs in the handling of rolled-back or outdated state, which the simulator detects.
 const (
 	OpenOnReadQuorum    Mutant = "open-on-read-quorum"    // a gateway recovers a group after only a read quorum has answered (D1)
 	LogLengthUnchecked  Mutant = "log-length-unchecked"   // a directory whose log is shorter than previously seen is accepted as current (D2)
@@ -183,7 +183,7 @@ const (
 	DeletedEarly            Mutant = "deleted-early"             // objects that a restore may be reading are deleted (K12)
 )
 
-// Mutants of the backup as a whole, which its model test detects.
+// Deliberate bugs in the backup as a whole, which its model-based test detects.
 const (
 	ForeignTokenIgnored     Mutant = "foreign-token-ignored"      // a cluster continues although the store has another cluster's token (K30)
 	FollowsUnknownWriter    Mutant = "follows-unknown-writer"     // a session follows packs of a writer that the cluster never admitted (K31)
@@ -276,30 +276,33 @@ func Masked() []Mutant {
 		// Harmful only if two of the four segments that accepted a new epoch (D1) forget it, while the
 		// old gateway is still running but cannot reach the metadata service.
 		VolatilePromise,
-		// Masked because records from a peer are linked by LSN, and count toward a quorum only once they
-		// are acknowledged in the current epoch.
+		// These bugs rarely cause harm, because records from a peer must continue the log by LSN, and
+		// count toward a quorum only once they are acknowledged in the current epoch.
 		SendIgnoresPromise,
 		AcceptAfterFence,
-		// Masked because fencing needs three copies of the old quorum set, unless one is damaged.
+		// This bug lets a new, incomplete copy count in recovery. It rarely causes harm, because fencing
+		// also needs three copies of the old quorum set, unless one is damaged.
 		UnhydratedCounts,
-		// Harmful only if a copy is queried before the next gateway writes, because that gateway
-		// continues the log from its highest end, in the highest epoch (0 of 6,000 runs).
+		// This bug follows the wrong branch of a forked log. It does harm only if a copy is queried
+		// before the next gateway writes, since that write extends the highest branch (0 of 6,000 runs).
 		HighestChild,
-		// Fencing needs two of the four copies that remain after a zone is dropped. So this is harmful
-		// only if two of them lag, and a copy in the dropped zone is damaged.
+		// This bug relies on the four copies left after a zone is dropped to have all acknowledged
+		// writes. Fencing needs two of them, so it does harm only if two lag and a dropped copy is
+		// damaged.
 		RecoveryTrustsSmallerSet,
-		// Masked because each epoch has one writer, and the sync point (the LSN that a new quorum set
-		// must reach) is never below what that writer has committed.
+		// These membership change bugs rarely cause harm: each epoch has one writer, and the LSN that a
+		// new quorum set must reach is never below what that writer has committed.
 		SyncPointBeforeInstall,
 		OldMembershipAccepted,
-		// Masked because only the gateway finishes a membership change, and needs proof to do so.
+		// This bug changes membership while a volume opens. It rarely causes harm, because only the
+		// gateway finishes a change, and needs proof to do so.
 		ChangeInRecovery,
-		// Masked because a fenced gateway never learns of new segments (R3).
+		// This bug lets any gateway create a segment, but a fenced one never learns of new ones (R3).
 		CreateSegmentUnchecked,
-		// Harmful only if the old gateway is partitioned off together with the removed segment, and all
-		// other segments are fenced within the 2.2 s in which that gateway can still read.
+		// This bug skips the wait for the old gateway's read lease (2.2 s). It does harm only if that
+		// gateway is partitioned off with a removed segment, and all others are fenced within that time.
 		NoWaitAfterCancel,
-		// Masked because peers and gateways send only the requested version of a block.
+		// This bug accepts any version of a block as a repair, but only the right one is ever sent.
 		RepairWithWrongVersion,
 		// Harmful only if the oldest readable LSN rises just before the first record of a hydration (a
 		// bulk copy from peers) is durable, and a replay starts before that record (1 in 20,000).
@@ -317,7 +320,7 @@ func Masked() []Mutant {
 		// Harmful only if a second hydration (a bulk copy from peers) copies just what the first left
 		// outdated, and disk damage hits only the first one's data (1 run in 200,000).
 		LostHydrationIgnored,
-		// Masked in the simulator, where a cloned data directory also has too short a log.
+		// This bug accepts a cloned data directory, but in the simulator its short log also reveals it.
 		ForkUnchecked,
 	}
 }

@@ -49,7 +49,7 @@ type Times struct {
 	Back     time.Duration // delay before retrying a canceled attempt to take a zone back (L10)
 }
 
-// StandardTimes are the intervals for real clusters.
+// StandardTimes are the production intervals for judging node outages.
 var StandardTimes = Times{Together: 10 * time.Minute, Fresh: 10 * time.Second, Falls: time.Hour, Patience: 10 * time.Minute, Back: 5 * time.Minute}
 
 func (w *Watch) times() Times { return cmp.Or(w.Times, StandardTimes) }
@@ -85,7 +85,6 @@ type nodeHistory struct {
 
 type outage struct{ from, to time.Duration }
 
-// never is earlier than any real time.
 const never = -time.Duration(1 << 62)
 
 func (w *Watch) history(id block.NodeID) *nodeHistory {

@@ -14,8 +14,8 @@ const (
 	// warnPercent and refusePercent are the fill levels, in percent, at which a daemon warns and at
 	// which it refuses data.
 	warnPercent, refusePercent = 85, 90
-	// minPurgeGain is the least that purging the trash must free, in percent of a disk, before the
-	// disk's daemon reports a lower fill level.
+	// minPurgeGain is how far, in percent, a disk's usage must fall below the limit for new copies
+	// before its daemon is expected to report that it has room again.
 	minPurgeGain = 2
 )
 
@@ -27,7 +27,7 @@ type Trash struct {
 	Volumes []metadata.Volume // oldest first
 	Nodes   []metadata.Node
 	Usage   Usage
-	// Quorums are the quorums of the volumes that need new groups.
+	// Quorums are the replication settings of the volumes that need space for new protection groups.
 	Quorums []metadata.Quorum
 	// Crowded are the disks that are too full, and that neither moves nor rebuilds relieve. See
 	// Plan.Crowded.
@@ -129,8 +129,8 @@ func withFreed(nodes []metadata.Node, freed []float64) []metadata.Node {
 	return after
 }
 
-// shrink subtracts the given bytes of live data from a node. Its overhead and its index shrink in
-// proportion.
+// shrink updates n's usage figures to predict the effect of deleting the given bytes of live data.
+// Its total disk use and its index shrink in proportion.
 func shrink(n *metadata.Node, bytes float64) {
 	kept := 1 - min(1, bytes/float64(max(n.Live, 1)))
 	for _, b := range []*block.ByteCount{&n.Used, &n.Live, &n.Health.IndexBytes} {

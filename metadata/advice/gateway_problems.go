@@ -53,7 +53,7 @@ func Warnings(st metadata.Status) (all []metadata.Problem) {
 	return all
 }
 
-// gatewayProblems returns what will make the next restart or reconnect at a running gateway fail.
+// gatewayProblems reports running gateways whose certificate is expiring or keys are unusable.
 func gatewayProblems(gateways []metadata.Gateway) (all []metadata.Problem) {
 	for _, g := range gateways {
 		if g.Down {

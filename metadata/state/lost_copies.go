@@ -87,9 +87,9 @@ func (vs *volumes) abandonCopies(c *pb.GiveUp) Result {
 	return g.continueWithout(lost, block.LSN(c.GetReached()))
 }
 
-// regroup makes a group continue without its lost copies, using the quorum set that the command
-// names (L12). That set may include copies that were outside the old one; recovery relies on their
-// data from now on. Any membership change in progress is finished or canceled.
+// regroup makes a group continue without its permanently lost copies, with the quorum set that
+// command c names (L12). That set may include copies from outside the old one; recovery relies on
+// their data from now on. Any membership change in progress is finished or canceled.
 func (g *group) regroup(c *pb.GiveUp, lost map[block.SegmentID]bool) Result {
 	v := g.volume
 	voters, err := segmentSet(c.GetVoters())
@@ -157,13 +157,13 @@ func (g *group) checkVoters(chosen []uint8, named int, lost map[block.SegmentID]
 	return block.Errorf(block.Invalid, "volume %s, group %v: the copies chosen to count toward quorums %s", g.volume.name, g.index, why)
 }
 
-// regrouped reports whether regroup has already been applied with these arguments, as in a retry.
+// regrouped reports whether g already has this quorum set and no lost copy, as after a retry.
 func (g *group) regrouped(voters, lost map[block.SegmentID]bool, reached block.LSN) bool {
 	return !g.joint() && g.reached == reached && len(g.indexesOf(lost)) == 0 &&
 		len(g.voting()) == len(voters) && includes(g.voting(), g.indexesOf(voters))
 }
 
-// voting returns the quorum set, or the old one during a change.
+// voting returns the copies in g's quorum set, as indexes; during a membership change, the old set.
 func (g *group) voting() []uint8 {
 	if g.sets == nil {
 		return allIndexes(len(g.segments))
@@ -179,7 +179,6 @@ func includes(set, members []uint8) bool {
 	return !slices.ContainsFunc(members, func(i uint8) bool { return !slices.Contains(set, i) })
 }
 
-// segmentSet decodes segment ids. Error kind: Invalid.
 func segmentSet(raw [][]byte) (map[block.SegmentID]bool, error) {
 	ids := make(map[block.SegmentID]bool)
 	for _, r := range raw {

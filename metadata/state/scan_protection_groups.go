@@ -11,16 +11,16 @@ import (
 // groups, and Raft commands wait during a scan. A scan allocates nothing per group, and can be done
 // in parts.
 
-// Seen is one group as a scan presents it: bit sets in which bit i stands for the group's i-th
-// copy.
+// Seen summarizes one protection group for a scan over all groups. In its bit sets, bit i stands
+// for the group's i-th copy.
 type Seen struct {
 	PG         block.PGIndex
 	Membership block.MembershipEpoch
 	metadata.Copies
 	// Reduced is set if the group has dropped a zone.
 	Reduced bool
-	// Marked and Noted are the group's copies on the first and on the second of the two sets of nodes
-	// that the caller selected for the scan (see Marks).
+	// Marked and Noted are bit sets of the group's copies. The caller of a scan selects two sets of
+	// nodes (see Marks): Marked are the copies on the first set, and Noted those on the second.
 	Marked, Noted uint32
 }
 
@@ -74,8 +74,8 @@ func (ns *nodes) Mark(first, second func(block.NodeID) bool) Marks {
 	return m
 }
 
-// On counts the nodes that hold copies of the volume, in each of m's two sets of nodes: marked for
-// the first set, and noted for the second.
+// On counts the nodes that hold copies of the volume, separately for each of the two node sets in
+// m. The first result is for the first set.
 func (gs *groups) On(m *Marks) (marked, noted int) {
 	count := func(numbers []uint32) (has int) {
 		for _, n := range numbers {
@@ -95,7 +95,7 @@ func (v *Volume) EachOn(see func(on block.NodeID, copies int)) {
 	}
 }
 
-// NodeOf returns the node of the copy at the given position in a group that Look has visited.
+// NodeOf returns the node that holds the copy with the given index in the scanned group g.
 func (v *Volume) NodeOf(g *Seen, position int) block.NodeID {
 	return v.nodes.byNumber[v.group(g.PG).segments[position].node].id
 }
@@ -157,7 +157,7 @@ func (g *group) seen(m *Marks) Seen {
 	return s
 }
 
-// fillCopies fills in s.Copies, from which the group's fault tolerance is computed.
+// fillCopies sets s.Copies to bit sets of g's copies: by zone, by quorum set, and fully built.
 func (g *group) fillCopies(m *Marks, s *Seen) {
 	var zones [len(s.Zones)]uint16
 	for i := range g.segments {
@@ -192,9 +192,9 @@ func (vs *volumes) LackOf(r metadata.SegmentRef) (l metadata.Lack, there bool) {
 	return l, false
 }
 
-// Returned calls see for each group whose automatically dropped zone can rejoin its quorum set
-// (H28), because all its copies in that zone are in the first set of nodes of the argument there.
-// from, most and the results page through the groups, as for Look.
+// Returned calls see for each group that automatically dropped a failed zone and can now add it
+// back (H28), because all its copies in that zone are on nodes in the first set of the given Marks.
+// The other arguments and the results page through the groups, as for Look.
 func (v *Volume) Returned(there *Marks, from block.PGIndex, most int, see func(block.PGIndex) bool) (next block.PGIndex, more bool) {
 	if v.deleting {
 		return 0, false

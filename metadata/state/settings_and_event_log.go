@@ -53,7 +53,7 @@ func (s *settings) set(c *pb.SetSettings) error {
 // Settings returns the current numeric settings. The map is never modified; a change replaces it.
 func (s *settings) Settings() setting.Values { return s.values }
 
-// Texts returns the text settings that were set. This map is never modified either.
+// Texts returns the text settings that were set. The map is never modified; a change replaces it.
 func (s *settings) Texts() setting.Texts { return s.texts }
 
 func (s *settings) records() *pb.SetSettings {
@@ -97,7 +97,6 @@ func withLegacyEvents(c *pb.Command) *pb.Command {
 	return c
 }
 
-// setSettings stores settings, and the events that describe the change.
 func (s *State) setSettings(c *pb.SetSettings) error {
 	before := s.texts[setting.Backup.Name]
 	if err := s.set(c); err != nil {

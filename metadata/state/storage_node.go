@@ -205,9 +205,9 @@ func (s *State) setNodeState(c *pb.SetNodeState) error {
 	return block.Errorf(block.Invalid, "node %s cannot be set to state %d", n.id, c.GetState())
 }
 
-// removeNode removes a node, unless a live volume has a segment on it. Segments that have left
-// their groups, and segments of deleted volumes, are forgotten with the node. A volume in the trash
-// that had a copy on the node can no longer be undeleted (H24).
+// removeNode removes a node, unless a live volume has a segment on it. Segments that no longer
+// belong to a group, or belong to deleted volumes, are forgotten with the node. A volume in the
+// trash that had a copy on the node is deleted permanently (H24).
 func (s *State) removeNode(n *node) error {
 	doomed := 0
 	for _, v := range s.volumes.byID {

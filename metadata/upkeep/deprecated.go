@@ -7,7 +7,7 @@ package upkeep
 
 import "github.com/sextantdisk/sextant/internal/repair"
 
-// Farewell is a volume in the trash that is due to be purged, with the reason.
+// Farewell is the former name of [repair.Purge], an order to purge a volume from the trash.
 type Farewell = repair.Purge
 
 // GrowEvery is the minimum time between two growth steps of a volume.

@@ -45,7 +45,7 @@ func (v *View) Index(g block.PGIndex) (*Index, error) {
 	return x, err
 }
 
-// Pieces returns the number of pieces in the index, which determines its memory use.
+// Pieces returns the number of block ranges in the index, which determines its memory use.
 func (x *Index) Pieces() int { return len(x.pieces) }
 
 // Data passes the parts of a block range that have data to visit, in ascending order.
@@ -66,7 +66,6 @@ func (x *Index) Data(first block.Index, n block.Count, visit func(first block.In
 	}
 }
 
-// within returns the pieces that overlap a block range.
 func (x *Index) within(first block.Index, n block.Count) []piece {
 	from, _ := slices.BinarySearchFunc(x.pieces, first, func(p piece, b block.Index) int {
 		if p.end() <= b {
@@ -88,7 +87,7 @@ type chunkRead struct {
 	live  block.Count
 }
 
-// chunks splits a read of n blocks by chunk.
+// chunks splits a read of n blocks into one read per compressed chunk of a pack.
 func (x *Index) chunks(first block.Index, n block.Count) []chunkRead {
 	type chunk struct {
 		table  *table

@@ -28,8 +28,8 @@ type openKey struct {
 	bare bool // opened without its restore points
 }
 
-// memo holds a value that is computed once. Errors are not kept. Its lock is a channel, because the
-// computation makes requests.
+// memo holds a value that is computed once; errors are not kept. Its lock is a channel, so that a
+// caller can stop waiting while another's computation makes slow store requests.
 type memo[T any] struct {
 	lock  chan struct{}
 	value T
@@ -96,13 +96,13 @@ func (p *Packs) open(ctx context.Context, v Volume, f pack.Folder, l Listed) (*p
 	return m.get(ctx, func() (*pack.Pack, error) { return v.Open(ctx, p.reader, f, l) })
 }
 
-// openBare opens a run's pack without its restore points.
+// openBare opens a pack that a compaction wrote, without keeping its list of restore points.
 func (p *Packs) openBare(ctx context.Context, v Volume, l Listed) (*pack.Pack, error) {
 	m := memoFor(&p.mu, p.opened, openKey{l.Name.Key(v.Cluster, v.ID, pack.Runs), true})
 	return m.get(ctx, func() (*pack.Pack, error) { return p.scan(ctx, v, l, nil) })
 }
 
-// scan passes the restore points in a run's first pack to visit, without keeping them.
+// scan opens a compacted pack, and passes its restore points to visit without keeping them.
 func (p *Packs) scan(ctx context.Context, v Volume, l Listed, visit func(pack.Moment)) (*pack.Pack, error) {
 	key := l.Name.Key(v.Cluster, v.ID, pack.Runs)
 	return v.Scan(p.reader, pack.Runs, l, func(offset, length block.ByteCount) ([]byte, error) {
@@ -110,7 +110,8 @@ func (p *Packs) scan(ctx context.Context, v Volume, l Listed, visit func(pack.Mo
 	}, visit)
 }
 
-// summarize returns the summary of a run's restore points. It reads them if the manifest has none.
+// summarize returns the summary of the restore points in r, the output of one compaction. If the
+// manifest has no summary, it reads the points from the store.
 func (p *Packs) summarize(ctx context.Context, v Volume, r *pack.Merged) (pack.Points, error) {
 	if r.Points != nil {
 		return *r.Points, nil
@@ -123,9 +124,9 @@ func (p *Packs) summarize(ctx context.Context, v Volume, r *pack.Merged) (pack.P
 	})
 }
 
-// openFirst prefetches the first pack of each epoch in parallel. findChain needs these packs for
-// their predecessor links, and there may be a hundred epochs. Errors are left to the caller that
-// needs the pack.
+// openFirst prefetches the first pack of each epoch in parallel. findChain needs them because each
+// names the pack that precedes it, and there may be a hundred epochs. Errors are left to the caller
+// that needs the pack.
 func (p *Packs) openFirst(ctx context.Context, v Volume, all []Listed, base pack.Name) {
 	var tasks errgroup.Group
 	tasks.SetLimit(maxRequests)

@@ -148,9 +148,9 @@ func (h *History) Matching(t time.Time) ([]pack.Moment, error) {
 	return x.found, x.err
 }
 
-// startsLowest reports whether summary p rules out that the clock was set back to more than
-// smallestStep before the first restore point in p. For that point, p has only the stored time,
-// which is an upper bound on the actual clock reading (K5).
+// startsLowest reports whether no restore point summarized by p can have been taken more than
+// smallestStep earlier, by the clock, than the first one, as happens if the clock is set back. For
+// the first point, p has only the stored time, an upper bound on the actual clock reading (K5).
 func startsLowest(p *pack.Points) bool {
 	return min(p.FirstTime.Sub(p.MinTime), p.MaxTime.Sub(p.MinTime)) <= smallestStep
 }
@@ -168,12 +168,12 @@ type matcher struct {
 	// next is the clock reading of the restore point that followed the last match. It is zero while
 	// the last point seen (previous) was taken at or before t, the time being looked up.
 	next time.Time
-	// storedBefore is set if the last point seen is stored with a time at or before t.
+	// storedBefore is set if the last restore point seen has a stored time at or before the target, t.
 	storedBefore bool
 }
 
-// storedTimesCross reports whether the restore points' stored times step from at or before x.t to
-// after it, either within the points that p summarizes or just before the first of them.
+// storedTimesCross reports whether the time being looked up, x.t, falls among the stored times of
+// the restore points that p summarizes, or between the first of them and the point before it.
 func (x *matcher) storedTimesCross(p *pack.Points) bool {
 	return p.LastTime.After(x.t) && (x.storedBefore || !p.FirstTime.After(x.t))
 }
@@ -190,9 +190,9 @@ func (x *matcher) visit(m pack.Moment) {
 	x.previous, x.unread, x.storedBefore = m, nil, !m.Time.After(x.t)
 }
 
-// later handles a restore point taken after x.t, the time being looked up. The previous point is a
-// match if this is the first point after x.t. It is also one if this point's reading is well before
-// x.next, because the clock was then set back, possibly to before x.t.
+// later handles a restore point that was taken after x.t, the time being looked up. The preceding
+// point was current at x.t if this is the first such point. It may also have been if this point's
+// clock reading is well before x.next, because the clock was then set back, possibly to before x.t.
 func (x *matcher) later(taken time.Time) {
 	if x.next.IsZero() || x.stepsBack(taken) {
 		x.takePrevious()
@@ -267,7 +267,7 @@ func (h *History) Resolve(n pack.MomentNumber, at time.Time, lsn block.LSN) (pac
 	return m, nil
 }
 
-// isPoint reports whether m has the stored time and the LSN of a reference, unless these are zero.
+// isPoint reports whether restore point m has the given stored time and LSN. Zero matches any.
 func isPoint(m pack.Moment, at time.Time, lsn block.LSN) bool {
 	return (at.IsZero() || at.Equal(m.Time)) && (lsn == 0 || lsn == m.LSN) || mutant.On(mutant.ReferenceByNumber)
 }

@@ -21,8 +21,8 @@ type Fault struct {
 	Err error
 	// First is the first restore point that needs the object. All later ones may need it too.
 	First pack.Moment
-	// Blocks are the unreadable blocks, if Verify found the damage confined to data. Uploading them
-	// again repairs the backup from then on (K39).
+	// Blocks are the unreadable block ranges, if only block data in the object is damaged. Uploading
+	// them again from the volume makes later restore points complete (K39).
 	Blocks []Gap
 	// Filler is set if all of Blocks are placeholders (see pack.Filler) for damage that an earlier
 	// compaction has already found and reported.
@@ -98,8 +98,8 @@ func (h *History) Verify(ctx context.Context, read func(block.ByteCount), found 
 	return tasks.Wait()
 }
 
-// each visits the packs of h and of the volumes that it was made from. needed is h's first layer to
-// use f.
+// each visits the packs of h and of the volumes that it was cloned or restored from. With each pack
+// f, it passes the oldest layer of h (log pack or compaction output) that depends on f.
 func (h *History) each(parents []parent, visit func(f *file, needed *layer)) {
 	for _, l := range h.layers {
 		for _, f := range l.files {

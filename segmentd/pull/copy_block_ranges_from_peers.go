@@ -16,8 +16,9 @@ func (m *Machine) listDonor() Peer {
 	return m.best(m.newer, func(a, b *donor) bool { return a.Readable > b.Readable })
 }
 
-// newer reports whether peer d's blocks are worth copying: d serves them as of an LSN that this
-// segment can still read, and either d's log reaches further or an earlier copy is unfinished.
+// newer reports whether peer d's blocks are worth copying. d must serve them as of an LSN at or
+// above this segment's oldest readable one. Also, d's log must reach further than this segment's,
+// unless an earlier block copy is unfinished.
 func (m *Machine) newer(d *donor) bool {
 	return d.Readable > 0 && d.Readable >= m.floor && (m.mixed || d.SCL > m.scl)
 }
@@ -63,8 +64,8 @@ func (m *Machine) recordsSince() bool { return m.peerHasRecords() || m.hasAllRec
 // LSN), and all records after the floor are available.
 func (m *Machine) floorIsCut() bool { return m.since == m.floor && m.recordsSince() }
 
-// startListing begins or restarts hydration (copying blocks from peers) in the log. Once the log is
-// ready, the machine asks a peer which block ranges have changed.
+// startListing begins or restarts copying blocks from peers. It asks the caller to prepare the
+// local log; once that is done, the state machine asks a peer which block ranges have changed.
 func (m *Machine) startListing() {
 	m.phase, m.asked, m.from = Listing, true, -1
 	m.ask(Effect{Kind: BeginHydration})
@@ -176,7 +177,7 @@ func (m *Machine) handleTaken(in *Input) {
 	m.lowerCut(in.Cut)
 }
 
-// handleHydrated switches back to fetching records after all blocks have been copied.
+// handleHydrated resumes fetching log records, once all changed blocks are copied from peers.
 func (m *Machine) handleHydrated(in *Input) {
 	m.phase, m.scl, m.after, m.floor = Records, in.SCL, in.SCL, m.cut
 	m.mixed, m.empty, m.diverged, m.abandoned, m.asked, m.from = false, false, unknown, false, false, -1

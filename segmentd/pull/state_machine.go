@@ -50,12 +50,12 @@ type Stand struct {
 	Readable block.LSN // the peer's oldest readable LSN; it has all records above this
 }
 
-// donor is the machine's state for one peer.
+// donor is what a catch-up knows about one peer that it may fetch data from.
 type donor struct {
 	Stand
 	reported bool // the peer has reported its position, or has failed
 	failed   bool
-	// noLog is set if the peer could not serve the records after the LSN in gone.
+	// noLog is set if the peer's log no longer has the records that follow the LSN in the field gone.
 	gone   block.LSN
 	noLog  bool
 	leaves int // requested but not yet on disk
@@ -80,8 +80,8 @@ type Machine struct {
 	after block.LSN // the last record received
 	mixed bool      // partly hydrated: some blocks were copied from peers, but not all
 	floor block.LSN // this segment's oldest readable LSN, which all peers' histories share
-	// diverged is the LSN at which fetching restarted because a peer's records did not connect to the
-	// end of this segment's log. It is 0 if they did connect, and unknown before any arrive.
+	// diverged is the LSN from which records are fetched again because a peer's records did not
+	// continue this segment's log. It is 0 if they did, and the constant unknown before any arrive.
 	diverged block.LSN
 	peers    []donor
 	// empty is set if the segment had no records when the pull began.
@@ -100,7 +100,7 @@ type Machine struct {
 	cut      block.LSN
 	rounds   int
 	inFlight int // leaves requested but not yet on disk
-	// abandoned is set once the machine has given up copying blocks, and will replay records instead.
+	// abandoned is set once this catch-up has given up copying blocks, to replay log records instead.
 	abandoned bool
 
 	err     error
@@ -132,7 +132,6 @@ func (m *Machine) fail(kind block.Kind, format string, args ...any) {
 	m.phase, m.err = Failed, block.Errorf(kind, format, args...)
 }
 
-// usable reports whether requests may be sent to a peer.
 func (m *Machine) usable(p Peer) bool {
 	d := &m.peers[p]
 	return d.reported && d.Usable && (!d.failed || mutant.On(mutant.RetryFailedPeer))

@@ -7,7 +7,7 @@ import (
 // InputKind is the type of an Input.
 type InputKind uint8
 
-// The inputs of a Machine.
+// The events that drive a segment's catch-up from its peers.
 const (
 	// Begin starts a catch-up to the LSN in Input.UpTo. Peers is 1 if the gateway has named a peer
 	// that has all those records, and otherwise 0. SCL and Floor are this segment's newest gap-free
@@ -17,24 +17,25 @@ const (
 	// Found answers Discover with the number of peers, in Input.Peers. A peer passed to Begin is
 	// number 0. The caller must ask each for its log position, and report that with Stands or Lost.
 	Found
-	// Stands reports the log position of Peer, in Stand.
+	// Stands reports the log position of Input.Peer, in Input.Stand.
 	Stands
-	// Page reports a batch of records from Input.Peer. Prev is the LSN that precedes the first, and
-	// Last is the LSN of the last, or 0 if there were none. Own is the highest LSN at or below Prev in
-	// this segment's own log.
+	// Page reports a batch of log records from Input.Peer. Input.Prev is the LSN that precedes the
+	// batch, and Input.Last its last LSN, or 0 if it is empty. Input.Own is the highest LSN at or
+	// below Prev in this segment's own log.
 	Page
-	// Saved reports that a page is on disk, and the resulting SCL. It follows each Page that had
-	// records, even if they do not continue this segment's log.
+	// Saved reports that a batch of records from a peer is on disk; Input.SCL is the new end of the
+	// gap-free log. It follows each nonempty Page, even one that does not continue this segment's log.
 	Saved
-	// Gone reports that the log of Peer does not reach back far enough.
+	// Gone reports that the log of Input.Peer no longer has the requested records.
 	Gone
 	// Begun reports that this segment's log is ready to store blocks copied from peers. The segment
 	// needs the block ranges that changed after the LSN in Input.Since.
 	Begun
-	// Marks reports a list of changed leaves from Peer, as of LSN Cut. If More is set, the list
-	// continues at block Next.
+	// Marks reports the leaves (2 MiB block ranges) that have changed at Input.Peer, as of the LSN
+	// Input.Cut. If Input.More is set, the list continues at block Input.Next.
 	Marks
-	// Taken reports that the leaf at Block, which Peer read as of LSN Cut, is on disk.
+	// Taken reports that the 2 MiB range at Input.Block, as the peer had it at LSN Input.Cut, is on
+	// disk.
 	Taken
 	// Hydrated reports that the log has finished the copy and accepts records again. SCL is this
 	// segment's new SCL.
@@ -64,10 +65,10 @@ type Input struct {
 // EffectKind is the type of an Effect.
 type EffectKind uint8
 
-// The effects that a Machine requests from its caller.
+// The actions that the catch-up state machine requests from its caller.
 const (
-	// AskRecords fetches the records in (After, UpTo] from Peer. Answer with Page and then Saved,
-	// or with Gone or Lost.
+	// AskRecords fetches the log records with LSNs in (After, UpTo] from Effect.Peer. The caller
+	// answers with the inputs Page and then Saved, or with Gone or Lost.
 	AskRecords EffectKind = iota + 1
 	// Discover looks up the peers. Answer with Found.
 	Discover
@@ -76,10 +77,10 @@ const (
 	// AskMarks asks Peer to list the leaves (2 MiB block ranges) that changed after LSN After,
 	// starting at Block. Answer with Marks or Lost.
 	AskMarks
-	// AskLeaf fetches the leaf at Block from Peer. Answer with Taken or Lost.
+	// AskLeaf fetches the 2 MiB range at Effect.Block from a peer. Answer with input Taken or Lost.
 	AskLeaf
-	// Hydrate finishes the copy, so that the log continues with the records after LSN Cut. Answer
-	// with Hydrated.
+	// Hydrate finishes copying blocks from peers, so that the local log continues with the records
+	// after the LSN Effect.Cut. The caller answers with the input Hydrated.
 	Hydrate
 )
 
@@ -149,7 +150,6 @@ func (m *Machine) begin(in *Input) {
 	}
 }
 
-// advance issues the next requests for the current phase.
 func (m *Machine) advance() {
 	switch m.phase {
 	case Records:
@@ -179,5 +179,5 @@ func (m *Machine) handleLost(in *Input) {
 // noBlock is Input.Block when a peer is Lost during a request that was not for a block range.
 const noBlock = ^block.Index(0)
 
-// LostPeer returns the input for peer p failing a request other than one for a block range.
+// LostPeer returns the input that reports peer p as failed, except during a block range request.
 func LostPeer(p Peer) Input { return Input{Kind: Lost, Peer: p, Block: noBlock} }

@@ -58,8 +58,8 @@ func (c *Core) Promised() block.VolumeEpoch { return c.promised }
 // Damaged reports whether the segment may have lost acknowledged records.
 func (c *Core) Damaged() bool { return c.damaged }
 
-// Unsure reports whether the segment may have lost its promised epoch, and so refuses all messages
-// until Reassure is called.
+// Unsure reports whether log damage may have erased the epoch below which the segment promised to
+// refuse writers. It then refuses all messages until Reassure is called.
 func (c *Core) Unsure() bool { return c.unsure }
 
 // Verdict tells the caller how to handle a message.
@@ -69,7 +69,7 @@ type Verdict struct {
 	// Promise, if not 0, is a volume epoch below which the segment now refuses writers. It must be
 	// logged before the message's records.
 	Promise block.VolumeEpoch
-	// Meta, if not nil, must be logged before the message's records.
+	// Meta, if not nil, is a new segment configuration, to be logged before the message's records.
 	Meta *Meta
 }
 
@@ -110,10 +110,9 @@ func (c *Core) Admit(id *wire.Identity) Verdict {
 	return v
 }
 
-// AdmitBare is Admit for a message without records: JOIN or PING. durable is the highest volume
-// epoch that the segment has on disk. If the message's epoch is higher, the caller is told to log
-// it, even if an earlier message already did, so that this reply too waits until the epoch is
-// durable (R2).
+// AdmitBare decides on a JOIN or PING, like Admit. The argument durable is the highest volume epoch
+// that the segment has on disk. If the message's epoch is higher, the caller is told to log it,
+// even if that is already under way, so that this reply too waits until the epoch is durable (R2).
 func (c *Core) AdmitBare(id *wire.Identity, durable block.VolumeEpoch) Verdict {
 	v := c.Admit(id)
 	if v.Refuse == nil && durable < id.Epoch && !mutant.On(mutant.VolatilePromise) {

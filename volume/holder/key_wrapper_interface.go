@@ -7,7 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 )
 
-// Holder wraps keys, and unwraps what was wrapped for it.
+// Holder encrypts (wraps) and decrypts volume keys, with an age key, passphrase, Vault or program.
 type Holder interface {
 	// Names returns the names under which volume records list this holder.
 	Names() []string

@@ -22,8 +22,8 @@ const (
 	// SendWindow limits the bytes in flight to one member, and so the memory that a slow member can
 	// use (rule B6).
 	SendWindow = 16 * block.MiB
-	// FenceGrace is how long the machine waits for the remaining members once a write quorum has
-	// answered the fence. Waiting can save the late members a catch-up (protocol §2.5 step 3).
+	// FenceGrace is how long a gateway that opens a group waits for the remaining members after a
+	// write quorum has accepted its epoch. That can save them a catch-up (protocol §2.5 step 3).
 	FenceGrace = 50 * time.Millisecond
 	// PingEvery is how often the writer contacts each member of an active group, so that the read
 	// lease does not expire between reads.
@@ -60,17 +60,16 @@ var phaseNames = [...]string{"idle", "fencing", "opening", "open", "dead"}
 // String returns the name of the phase.
 func (p Phase) String() string { return phaseNames[p] }
 
-// Record is a record that the machine has issued or is about to issue.
+// Record is a log record that the group's writer has issued (given an LSN) or is about to issue.
 type Record struct {
 	wire.Record
-	// Owner is set by the caller to the request that waits for the record. The machine does not use
-	// it.
+	// Owner is the caller's request that waits for the record. The state machine does not use it.
 	Owner any
 	// Over means that the record overwrites existing blocks. It is accepted even if the disks are
 	// full, because garbage collection reclaims the old versions.
 	Over bool
-	// Roomless means that the record was rejected, without an LSN, because the disks are full. If it
-	// only overwrites existing blocks, the caller may issue it again with Over set.
+	// Roomless means that the record was rejected, and got no LSN, because the disks are full. If it
+	// only overwrites existing blocks, the caller may set Record.Over and issue it again.
 	Roomless bool
 
 	issued Time            // reading of the timeoutClock
@@ -87,14 +86,14 @@ type Config struct {
 	// Fresh means that the group was created in this epoch, so no earlier writer can have read from
 	// it.
 	Fresh bool
-	// EmptyUntil is the time until which a former writer that is cut off may still treat the group
-	// as never written, and return zeroes without asking a segment. UnopenedUntil is the
-	// corresponding time if no writer has opened the group before. Zero means that there is no such
-	// writer (R14, protocol §2.4).
+	// EmptyUntil is the time until which a former gateway, cut off by a partition, may still believe
+	// that the group was never written, and return zeroes without asking a segment. UnopenedUntil is
+	// that time for a group that no gateway has opened before. Zero means that there is no such
+	// gateway (R14, protocol §2.4).
 	EmptyUntil, UnopenedUntil Time
-	// Departed means that segments have left the group but have not been deleted yet, or that the
-	// group runs without a zone (R29). A former writer that is unaware of this may read from those
-	// segments, no matter how many members are fenced (R14).
+	// Departed means that segments have left the group but are not deleted yet, or that the group has
+	// dropped a zone (R29). A former gateway that is unaware of this may still read from those
+	// segments, no matter how many current members are fenced (R14).
 	Departed bool
 	// Clean means that the previous writer shut down cleanly, so the opening need not wait for its
 	// read lease to expire (R14).
@@ -108,20 +107,21 @@ type Config struct {
 	GivenUp block.VolumeEpoch
 	// Hold is how long a write waits for a quorum before it fails (B5).
 	Hold time.Duration
-	// Backup means that a backup will consume the committed records (see ToSave), starting with the
-	// first.
+	// Backup means that the volume's backup will take every committed record from this state machine,
+	// starting with the first (see ToSave).
 	Backup bool
 	// Next allocates the volume's next LSN.
 	Next func() block.LSN
-	// Links enables flow control and progress tracking (L1, L2, L5). If it is nil, members
-	// are limited by SendWindow alone, and count as complete while they are streaming.
+	// Links, the connections to the members, enables flow control and lag tracking (L1, L2, L5). If it
+	// is nil, only SendWindow limits sending, and any member that is being sent records counts as
+	// complete.
 	Links Links
 }
 
-// Machine is the writer of one protection group. It decides when the group is open, which records
-// are committed and which writes are answered.
+// Machine is the state machine with which a gateway writes to one protection group. It decides when
+// the group is open, which records are committed and which writes are answered.
 type Machine struct {
-	// The log: what was issued, and how much of it is committed.
+	// The group's log: which records were given an LSN, and how many of them are committed.
 	cfg   Config // cfg.Quorum is the current configuration
 	phase Phase
 
@@ -136,7 +136,7 @@ type Machine struct {
 	clock         timeoutClock
 	history       commitHistory
 
-	// The members: how much of the log each has.
+	// The group's segments (members), and how much of the log each has.
 	members []member
 	present quorum.Votes // members that are in a set
 	fenced  quorum.Votes // members that have answered the fence
@@ -148,7 +148,7 @@ type Machine struct {
 	stamp Time    // stamp of the last message; stamps strictly increase
 	fx    Effects // the result of the current step
 
-	// Opening the group, and membership changes.
+	// State for opening the group and for membership changes.
 	waiting []*Record // arrived before Open
 
 	installed quorum.Votes // members that have stored the two-set configuration durably
@@ -158,13 +158,14 @@ type Machine struct {
 
 	fencedAt       Time // when a write quorum first answered the fence
 	leaseWaitUntil Time // no write is answered and no read begins before this; 0 means no wait (R14)
-	// strictWaitUntil is the part of the wait for old read leases that fencing cannot shorten.
+	// strictWaitUntil is the time until which a former gateway may still read, even if all members are
+	// fenced.
 	strictWaitUntil Time
 	stuckAt         Time // since when no usable member has had the recovery point
 	lastActive      Time // time of the last client request
 }
 
-// New returns the machine for one group. All members start out unreachable.
+// New returns the state machine for one protection group. All members start out unreachable.
 func New(cfg Config) *Machine {
 	m := &Machine{stuckAt: never}
 	m.cfg, m.saved = cfg, noBackup
@@ -203,9 +204,8 @@ func (m *Machine) Pending() (records int, bytes block.ByteCount) {
 	return records, bytes
 }
 
-// Abandon stops the machine and returns the records that it still holds. all lists every record, so
-// that the caller can free them. unanswered is the subset whose owners are still waiting for an
-// answer.
+// Abandon stops the state machine. Its second result is every record that it still holds, for the
+// caller to free. The first is the subset whose requests are still waiting for an answer.
 func (m *Machine) Abandon() (unanswered, all []*Record) {
 	answered := m.committed
 	if m.leaseWaitUntil != 0 {
@@ -225,8 +225,8 @@ func (m *Machine) Abandon() (unanswered, all []*Record) {
 	return unanswered, all
 }
 
-// NeedsTick reports whether the machine needs Tick inputs, because it has work in progress, is
-// waiting for something, or has a message to send.
+// NeedsTick reports whether the state machine needs periodic Tick inputs, because it has work in
+// progress, is waiting for something, or has a message to send.
 func (m *Machine) NeedsTick() bool {
 	switch m.phase {
 	case Idle, Dead:
@@ -261,7 +261,7 @@ func (m *Machine) LeaseSettled() bool { return m.phase == Open && m.leaseWaitUnt
 // InputKind is the kind of event that an Input describes.
 type InputKind uint8
 
-// The inputs of a machine.
+// The events that drive a protection group's state machine.
 const (
 	Start       InputKind = iota + 1 // open the group
 	Up                               // the connection to Member is up
@@ -289,17 +289,17 @@ type Input struct {
 	// Awake, for a Tick, is the time since which the gateway has been running without a pause. Time
 	// before it does not count toward any timeout.
 	Awake Time
-	// Hold, for a Tick, replaces the I/O timeout in Config.Hold unless it is 0.
+	// Hold, in a Tick input, is a new I/O timeout that replaces Config.Hold. 0 means no change.
 	Hold Time
-	// Config is the successor of the current configuration (see quorum.Config.Adopt). It is ignored
-	// unless MayReconfigure is true.
+	// Config is the group's next quorum configuration (see quorum.Config.Adopt). It is ignored unless
+	// Machine.MayReconfigure returns true.
 	Config *quorum.Config
 }
 
 // SendKind is the kind of message to send.
 type SendKind uint8
 
-// The messages that a machine sends.
+// The messages that a gateway sends to a protection group's members.
 const (
 	SendJoin SendKind = iota + 1
 	SendRecords
@@ -328,18 +328,18 @@ type Effects struct {
 	Failed []*Record
 	// Late lists the writes that were reported as Failed but have since committed (B7).
 	Late []*Record
-	// Free lists the records that the machine no longer refers to. A record may be Done (or Failed,
-	// or Late) and Free in the same step.
+	// Free lists the records that the state machine no longer refers to. A record may be listed both
+	// here and in Done, Failed or Late in the same step.
 	Free []*Record
 	// Opened is true if the group has just opened.
 	Opened bool
 	// Readable is true if the group may now serve reads, so the caller should retry waiting ones.
 	Readable bool
-	// Fenced, if not zero, is the epoch of a successor that has taken over the volume. The machine
-	// is then dead (R3).
+	// Fenced, if not zero, is the epoch of a newer gateway that has taken over the volume. This state
+	// machine has then stopped permanently (R3).
 	Fenced block.VolumeEpoch
-	// Outdated is true if a member knows a newer configuration than the machine. The shell must
-	// fetch it from the metadata service (R27).
+	// Outdated is true if a member knows a newer quorum configuration than this gateway. The caller
+	// must fetch it from the metadata service (R27).
 	Outdated bool
 	// Stuck is true if the group cannot finish opening. The volume must be reopened with a higher
 	// epoch.
@@ -347,9 +347,9 @@ type Effects struct {
 	// Waits lists the members that have unsent records and whose connections are full. The caller
 	// must later pass a Turn input for each, unless its connection goes Down first (L1).
 	Waits quorum.Votes
-	// Sent is how many bytes a member's Turn to send used. It may exceed Input.Bytes by one record.
+	// Sent is the bytes sent to a member for a Turn input, at most one record over Input.Bytes.
 	Sent block.ByteCount
-	// Owed reports, after a Ping input, that a reply from the member is expected.
+	// Owed is set after a Ping input if the pinged member is expected to reply.
 	Owed bool
 }
 

@@ -16,35 +16,36 @@ import (
 type Authority interface {
 	// Terms returns the current date, retention policy and pinned restore points.
 	Terms(ctx context.Context) (Terms, error)
-	// Floor commits that unpinned restore points up to upTo may be dropped, and returns the pinned
-	// ones. For a zero upTo it commits nothing. Error kind Behind means that no point may be dropped yet.
+	// Floor commits that restore points up to upTo may be dropped, and returns those that snapshots or
+	// clones still need. A zero upTo commits nothing. Error kind Behind: no point may be dropped yet.
 	Floor(ctx context.Context, upTo pack.Moment) (pins []pack.MomentNumber, err error)
-	// Confirm fails unless the compactor may write a manifest or delete now. It returns Terms.Date.
+	// Confirm fails unless the compactor may now write a manifest or delete objects. It returns the
+	// cluster's current time.
 	Confirm(ctx context.Context) (date time.Time, err error)
 	// Damaged records faults, so that the backup is repaired from the volume (K39).
 	Damaged(ctx context.Context, faults []view.Fault) error
 }
 
-// Terms are the conditions under which a compactor works.
+// Terms are the inputs that decide which restore points and objects a compactor may drop.
 type Terms struct {
 	// Date is the cluster's current time, against which the age of restore points is measured.
 	Date   time.Time
 	Policy retention.Policy
 	// Day is how long an object is kept after a compaction has replaced it (K12).
 	Day time.Duration
-	// Recorded is set if the cluster keeps a record of the backup. Head is then the last pack that
-	// is certain to stay in the history if another gateway takes over.
+	// Recorded is set if the metadata service tracks this backup. Head is then the last pack that is
+	// certain to stay in the backup's history if another gateway takes over the volume.
 	Recorded bool
 	Head     pack.Name
-	// Pins are the restore points that snapshots or clones need, if Recorded is set.
+	// Pins are the restore points that snapshots or clones need. They are known only if Recorded.
 	Pins []pack.Moment
 	// Hold is set while no restore point may be dropped.
 	Hold bool
 }
 
-// Interval returns how often a backup is examined for expired data, and also the age at which log
-// packs are compacted. Together the two delays take at most a day, and no longer than the longest
-// retention.
+// Interval returns how often a backup is scanned for expired data, and also the age at which
+// uploaded log packs are compacted. It is half a day, or half the longest retention if that is
+// shorter, but normally at least a minute.
 func (t *Terms) Interval() time.Duration {
 	return min(t.Day/2, max(t.Policy.Longest()/2, time.Minute))
 }
@@ -57,14 +58,14 @@ type Result struct {
 	// Packs and Bytes are the number and size of the log packs that are not compacted yet.
 	Packs int
 	Bytes block.ByteCount
-	// Examined is set if the step examined all runs and had nothing more to do. Only then are the
-	// other fields set.
+	// Examined is set if the compactor checked all compacted runs of packs for expired data, and had
+	// nothing more to do. Only then are the fields below set.
 	Examined bool
 	// Next is when compaction is due again if the backup does not change, or zero for never.
 	Next time.Time
 	// Oldest is the oldest restore point, or zero. Only its number, time and epoch are set.
 	Oldest pack.Moment
-	// OriginFree is set if no restore point still depends on the point that the volume was made
-	// from.
+	// OriginFree is set if none of this backup's restore points still needs data from the restore
+	// point that the volume was cloned or restored from.
 	OriginFree bool
 }

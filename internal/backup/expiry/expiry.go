@@ -9,8 +9,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// InGap reports whether restore point n lies in one of a manifest's gaps, which means that another
-// cluster wrote it.
+// InGap reports whether restore point n was written by another cluster that used the same backup
+// store. gaps, from the backup's manifest, are the ranges of such points.
 func InGap(gaps []pack.Gap, n pack.MomentNumber) bool {
 	return slices.ContainsFunc(gaps, func(g pack.Gap) bool { return g.Contains(n) })
 }
@@ -27,9 +27,10 @@ func (a *Ager) Passed(expires time.Time) bool {
 	return !expires.IsZero() && !a.Terms.Hold && a.Terms.Date.After(expires)
 }
 
-// Each calls visit with the index and expiry date of each restore point, newest first. points must
-// be complete and in order. next is the time of this cluster's first complete point after them, or
-// zero if none is committed. The date is zero for a pinned point, and for the newest state.
+// Each calls visit with the index and expiry date of each restore point, newest first. The date is
+// zero for a point that a snapshot or clone pins, and for the volume's newest state. points must be
+// complete and in order. The argument next is the time of this cluster's first complete point after
+// them, or zero if none is committed.
 //
 // A point starts to age when the next one supersedes it. A point in a.Gaps was written by another
 // cluster, so it does not supersede this cluster's point before the gap.
@@ -49,27 +50,28 @@ func (a *Ager) Each(points []pack.Moment, next time.Time, visit func(i int, expi
 	}
 }
 
-// Expired marks the restore points that a compaction may drop. The last is kept unless dropLast is
-// set: the compaction keeps the newest version of each block anyway, and that point's expiry is
-// what later triggers the merge that frees those versions.
+// Expired marks the restore points that a compaction may drop. It spares the last of them unless
+// dropLast is set. Dropping that one would free nothing, as a compaction keeps each block's newest
+// version, and its expiry is needed to trigger the later merge that does free those versions.
 func (a *Ager) Expired(points []pack.Moment, next time.Time, dropLast bool) []bool {
 	expired := make([]bool, len(points))
 	a.Each(points, next, func(i int, expires time.Time) { expired[i] = a.Passed(expires) && (dropLast || i < len(points)-1) })
 	return expired
 }
 
-// Run describes what has expired in one run. Zero times mean never.
+// Run holds the expiry dates of a run (the packs that one compaction wrote). Zero means never.
 type Run struct {
 	*pack.Merged
-	// Inner is when a restore point other than the run's last first expires. A rewrite frees its data.
+	// Inner is the earliest expiry of the run's restore points, not counting its last one. From then
+	// on, rewriting this run alone can free data.
 	Inner time.Time
 	// Last is when the restore points that need the run's newest block versions have expired. Only
 	// a merge with the following run or log pack can free those versions.
 	Last time.Time
-	// Upcoming is no later than the next time at which one of the run's restore points expires.
+	// Upcoming is a lower bound on when the next of the run's restore points expires.
 	Upcoming time.Time
-	// Fresh is the number of points that have expired since the gain from rewriting the run was
-	// last measured.
+	// Fresh counts the restore points that have expired since the compactor last computed how much
+	// space rewriting this run of packs would free.
 	Fresh int
 }
 
@@ -78,8 +80,9 @@ func (a *Ager) Young(r *pack.Merged) bool {
 	return r.Points.Count == 0 || !a.Passed(r.Points.FirstTime.Add(a.Terms.Policy.All))
 }
 
-// Examine computes when the data in run r expires. r.Points must be set. points may be nil if the
-// run is Young. next is the time of the first restore point after r; final is set if r is newest.
+// Examine computes when the data in r, the output of one compaction, expires. r.Points must be set.
+// points, r's restore points, may be nil if a.Young(r). The argument next is the time of the first
+// restore point after r, and final is set if r is the newest run.
 func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, final bool) Run {
 	x := Run{Merged: r}
 	note := func(expires time.Time) {
@@ -102,8 +105,8 @@ func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, fin
 		}
 	})
 	if tail && !next.IsZero() {
-		// Skip the newest run if it was written after its trailing block versions expired: that rewrite
-		// already dropped those that the log packs overwrite.
+		// The versions after the last restore point expire too. Ignore that date if this is the newest
+		// run and was written later: that rewrite already dropped those that the log packs overwrite.
 		if expires := next.Add(a.Terms.Policy.All); !final || r.Written.Before(expires.Truncate(time.Second)) {
 			expires = timeutil.Max(expires, r.Written)
 			note(expires)
@@ -113,7 +116,8 @@ func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, fin
 	return x
 }
 
-// Rewrite is a compaction that frees expired data. It merges Runs runs, starting at index First.
+// Rewrite is a compaction that frees expired data. It merges consecutive runs (outputs of earlier
+// compactions): First is the index of the first, and Runs is how many.
 type Rewrite struct {
 	First, Runs int
 	// Log is set if the rewrite includes the newest run, and also drops the block versions that the
@@ -122,9 +126,10 @@ type Rewrite struct {
 	Log bool
 }
 
-// Decision says what to do about one run.
+// Decision says whether to rewrite a run (one compaction's packs) to free its expired data.
 type Decision struct {
-	// Overdue is a rewrite to do however little it frees. Its Runs is 0 if none is overdue.
+	// Overdue is a rewrite that is required however little it frees, because its data expired too long
+	// ago. Overdue.Runs is 0 if there is none.
 	Overdue Rewrite
 	// Measure lists candidate rewrites. The compactor computes how much space each would free, in
 	// order, and performs the first that is Worthwhile.
@@ -134,7 +139,7 @@ type Decision struct {
 	Costly bool
 }
 
-// cheapFiles is the most packs for which every expiry scan computes what a rewrite would free.
+// cheapFiles is the most packs that a rewrite may cover for computing its gain to count as cheap.
 const cheapFiles = 16
 
 // Worthwhile reports whether a rewrite frees enough to be done before it is overdue.
@@ -157,10 +162,10 @@ func (a *Ager) span(runs []Run, i int, oneLogPack bool) Rewrite {
 	return Rewrite{}
 }
 
-// deadlines returns when a rewrite becomes overdue for the expiry dates r.Inner and r.Last. A
-// restore point that had expired before the run was written was kept only for a snapshot or clone,
-// so its deadline counts from the writing of the run. Otherwise each deletion of an old snapshot
-// would rewrite the whole volume.
+// deadlines returns when run r must be rewritten however little that frees: a grace period after
+// each of its expiry dates, r.Inner and r.Last. If r.Inner precedes the writing of the run, only a
+// snapshot or clone kept that restore point, so its grace period starts at the writing. Otherwise
+// each deletion of an old snapshot would rewrite the whole volume.
 func (a *Ager) deadlines(r *Run) (inner, last time.Time) {
 	if !r.Inner.IsZero() {
 		inner = timeutil.Max(r.Inner, r.Written).Add(a.Terms.Grace())
@@ -206,8 +211,8 @@ func (a *Ager) Decide(runs []Run, i int, oneLogPack bool) (d Decision) {
 	return Decision{}
 }
 
-// Due returns when run r must next be scanned for expired data, at least Interval from now, or
-// zero.
+// Due returns when the compacted packs in r must next be scanned for expired data, or zero for
+// never. That is at least Terms.Interval from now.
 func (a *Ager) Due(r *Run) time.Time {
 	due := r.Upcoming
 	if a.Passed(r.Inner) || a.Passed(r.Last) {

@@ -14,7 +14,7 @@ import (
 type (
 	// PackNumber counts the packs of one epoch, from 1.
 	PackNumber uint64
-	// Writer is a random, nonzero number that identifies a session or a compactor.
+	// Writer is a random, nonzero id of an upload session or a compactor.
 	Writer uint64
 	// Digest identifies a pack's contents. 0 means unknown.
 	Digest uint64
@@ -25,7 +25,7 @@ type (
 	DamageNumber uint64
 )
 
-// Pack names a log pack, as pack.Name does. The zero Pack is none.
+// Pack identifies a log pack, an object that a gateway uploaded. The zero Pack means none.
 type Pack struct {
 	Epoch  block.VolumeEpoch
 	Number PackNumber
@@ -109,8 +109,8 @@ type Damage struct {
 	Number DamageNumber // assigned by the cluster
 	Object string       // the damaged object's key; empty for a reset that has another cause
 	Detail string       // for the operator
-	// Extents are the ranges that must be uploaded again. If there are none, the whole volume must
-	// be (a reset). The cluster merges neighbors if there are more than MaxExtents.
+	// Extents are the volume's byte ranges that must be uploaded again; if empty, the whole volume
+	// must be. Neighboring ranges are merged to keep at most MaxExtents.
 	Extents  []Extent
 	Affected []string // snapshots and clones that cannot be read completely
 	// Repaired means that new restore points are complete again. Older ones stay damaged.
@@ -126,7 +126,7 @@ type PastName struct {
 // State says whether a record's volume still exists.
 type State uint8
 
-// The states. Their numbers are stored.
+// The states of a backed-up volume. The numbers are persisted, so they must not change.
 const (
 	Live    State = 1
 	Trashed State = 2 // deleted, but it can be undeleted
@@ -136,7 +136,7 @@ const (
 // Deletion says why a backup is being deleted (K37).
 type Deletion uint8
 
-// The reasons. Their numbers are stored.
+// The reasons for deleting a backup. The numbers are persisted, so they must not change.
 const (
 	// NotDeleting is the zero Deletion.
 	NotDeleting Deletion = 0
@@ -150,7 +150,7 @@ const (
 	Requested Deletion = 3
 )
 
-// Bounds of a record.
+// Limits on the lists in one volume's backup Record.
 const (
 	MaxPins      = 1000 // pinned points, and also snapshots
 	MaxPastNames = 32
@@ -165,7 +165,8 @@ const (
 // Record is what the cluster knows about one volume's backup (K33). Its slices are never changed
 // in place.
 type Record struct {
-	// Generation is the cluster's generation at the time that the record was read.
+	// Generation is the cluster-wide counter as of reading this record. It rises whenever what the
+	// cluster knows about the backup store may have become false.
 	Generation Generation
 
 	Volume    block.VolumeID
@@ -174,18 +175,18 @@ type Record struct {
 	DeletedAt time.Time  // when it was trashed, and later when it was purged
 	TrashedAt time.Time  // when it lost its name; zero if that is not known
 	PastNames []PastName // the oldest first
-	// Revision numbers the record's last change. The volume's description in the store includes the
-	// changes up to revision Published.
+	// Revision numbers the last change to this record. Published is the last revision that has been
+	// copied to the volume's description in the backup store.
 	Revision, Published Revision
 	ChangedAt           time.Time // of the oldest unpublished change
 
 	// Opened is the epoch at which the volume was last opened for writing.
 	Opened block.VolumeEpoch
-	// Legacy is the last epoch in which an older release, which has no sessions, wrote packs. Whether
-	// such packs are in the history depends only on what the store holds (K9).
+	// Legacy is the last epoch in which packs were written by an older release, which registers no
+	// upload sessions. Only the store's contents decide whether those packs are in the history (K9).
 	Legacy block.VolumeEpoch
-	// Epoch is the highest epoch that was given to a session or compactor, or seen in the store.
-	// Only its holder may compact. The volume is next opened at a higher epoch.
+	// Epoch is the highest epoch given to an upload session or compactor, or seen in the backup store.
+	// Only the process that has it may compact. The volume is next opened at a higher epoch.
 	Epoch block.VolumeEpoch
 	// Erased is the epoch at which the backup was last deleted from the present store, or 0. Any
 	// pack up to that epoch belongs to the deleted backup: a fenced session stored it late.
@@ -202,15 +203,15 @@ type Record struct {
 	Highest block.MomentNumber
 	// Final means that Head.Point has every acknowledged write.
 	Final bool
-	// Unproven means that the backup may have every write, but the volume's last gateway ran a release
-	// too old to report that. Final is then unset.
+	// Unproven is set instead of Final if the backup may have every acknowledged write, but the
+	// volume's last gateway ran a release too old to report that.
 	Unproven bool
 	// Incomplete means that the store is known to lack writes, because its history ended before the
 	// recorded head.
 	Incomplete bool
 	ClosedAt   time.Time // since when an upload has been pending, if known
-	// Foreign is a pack beyond the head that an unknown writer stored. It stops this backup until
-	// the cluster claims the store.
+	// Foreign is a pack that an unknown writer, such as a copy of this cluster, stored after the last
+	// known pack. It stops this backup until the cluster takes ownership of the backup store.
 	Foreign Pack
 	// Claimed is set when the cluster takes ownership of the backup store, which may hold another
 	// cluster's packs (see Disowned). It is cleared when the volume's history is this cluster's again.
@@ -220,7 +221,8 @@ type Record struct {
 	Unpinned  []Unpinned // the oldest first
 	Cloned    []Cloned   // by point number
 	Origins   []Origin   // restore points of other volumes that this one pins
-	// OriginElsewhere means that the volume seeks its origin at a former backup store's address.
+	// OriginElsewhere means that the volume was restored or cloned from a backup store that the
+	// cluster has since replaced, and still looks for its source data at the old address.
 	OriginElsewhere bool
 	// Restore points numbered up to Floor, or older than FloorTime, may have been dropped unless a
 	// snapshot or clone pins them (K37).
@@ -231,9 +233,9 @@ type Record struct {
 	Deletion  Deletion
 	DeleteAt  time.Time // the date from which objects may be removed
 
-	// Adopted is the generation in which the record was last checked against the store.
+	// Adopted is the value of Generation when this record was last compared with the backup store.
 	Adopted Generation
-	// CheckedAt is the time of the last check, and VerifiedAt of the last that read all data.
+	// CheckedAt is when the backup was last checked, and VerifiedAt when a check last read all data.
 	CheckedAt, VerifiedAt time.Time
 	// Suspect means that a reader could not find an object, so the backup must be checked.
 	Suspect bool
@@ -249,8 +251,9 @@ type Record struct {
 // Until then, the store may lack packs that Head counts as stored.
 func (r *Record) OwesAdoption() bool { return r.Adopted != r.Generation }
 
-// OnlyErased reports whether the store holds only packs that arrived after their backup was
-// deleted, and no new backup has begun. stored is the volume's highest epoch in the store.
+// OnlyErased reports whether the store holds nothing of the volume but late uploads to a backup
+// that was deleted, and no new backup has begun. The argument is the highest epoch among its stored
+// packs.
 func (r *Record) OnlyErased(stored block.VolumeEpoch) bool {
 	return stored != 0 && stored <= r.Erased && r.Epoch == r.Erased
 }
@@ -258,18 +261,18 @@ func (r *Record) OnlyErased(stored block.VolumeEpoch) bool {
 // Verdict says whether a pack found in the store continues the history that a Record describes.
 type Verdict uint8
 
-// The verdicts.
+// The results of Record.Judge for a pack found in the backup store.
 const (
-	// Behind means that the pack is older than the record's head.
+	// Behind: the pack is older than the head, the last pack that the cluster knows to be stored.
 	Behind Verdict = iota + 1
-	// Followable: the pack is the head, or may become the head if an unbroken chain of packs links
-	// it to the head.
+	// Followable: the pack is the head (the last pack known to be stored), or is newer and may become
+	// the head if no pack between the two is missing.
 	Followable
 	// Superseded: a session of this cluster wrote the pack, but a later session continued from an
 	// earlier pack. Ignore it.
 	Superseded
-	// Disowned: another cluster wrote the pack before this one claimed the store. The history needs
-	// a reset (a full upload).
+	// Disowned: another cluster wrote the pack before this one took ownership of the backup store. The
+	// whole volume must be uploaded again.
 	Disowned
 	// Foreign: an unknown writer stored the pack beyond the head. Report it, and store nothing.
 	Foreign
@@ -305,7 +308,7 @@ func (r *Record) Judge(p Pack) Verdict {
 	return Foreign
 }
 
-// Pinned returns the points that compaction must keep, in rising order, each once.
+// Pinned returns the restore points that snapshots or clones need, sorted and without duplicates.
 func (r *Record) Pinned() []block.MomentNumber {
 	all := make([]block.MomentNumber, 0, len(r.Snapshots)+len(r.Cloned))
 	for _, s := range r.Snapshots {
@@ -328,7 +331,7 @@ func (r *Record) WasUnpinned(name string, point block.MomentNumber) bool {
 	return slices.ContainsFunc(r.Unpinned, func(u Unpinned) bool { return u.Name == name && u.Point == point })
 }
 
-// Repair is the work that undoes a record's damage (K39).
+// Repair says what to upload again from the volume to repair its damaged backup (K39).
 type Repair struct {
 	UpTo    DamageNumber // to be reported as Report.Repaired; 0 if there is nothing to do
 	Reset   bool

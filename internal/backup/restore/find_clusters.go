@@ -17,7 +17,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// survey is everything that a store says about one cluster, short of its histories.
+// survey is a summary of one cluster's backups in a store: its catalog and its volumes.
 type survey struct {
 	cluster    block.ClusterID
 	catalog    storedCatalog
@@ -27,8 +27,8 @@ type survey struct {
 	last       time.Time // of the newest restore point
 }
 
-// surveyCluster finds the volumes in the catalog, and those that only a listing shows (K34). A volume
-// whose packs are unreadable is included, and fails when it is restored.
+// surveyCluster finds a cluster's backed-up volumes, from its catalog object and by listing the
+// store (K34). A volume whose packs are unreadable is included, and fails when it is restored.
 func (c *Client) surveyCluster(ctx context.Context, cluster block.ClusterID) (*survey, error) {
 	listed, err := readCatalog(ctx, c.Store, cluster)
 	if err != nil {

@@ -63,14 +63,14 @@ func (c *Client) Rollback(ctx context.Context, ref Ref, o Options) (RolledBack, 
 	if err != nil {
 		return RolledBack{}, err
 	}
-	// Copying may have taken hours, in which the volume may have been changed, renamed or deleted.
+	// The restore may have taken hours, so the volume may since have been changed, renamed or deleted.
 	now, err := c.Meta.Volume(ctx, v.ID.String())
 	if err == nil && now.Deleting {
 		err = block.Errorf(block.NotFound, "volume %s was deleted during the rollback", v.Name)
 	}
 	if err == nil && restored.Keys != nil && !sameHolders(v.Keys, now.Keys) {
-		// The new volume's key was wrapped for the old set of key holders, and may already be in the
-		// backup store in that form (E8).
+		// The restored volume's data key is encrypted for the previous set of key holders, and may
+		// already be in the backup store in that form (E8).
 		err = block.Errorf(block.Stale, "the keys of volume %s were changed during the rollback; run the command again", now.Name)
 	}
 	if err == nil {

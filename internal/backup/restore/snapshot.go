@@ -64,7 +64,8 @@ func (c *Client) pointToName(ctx context.Context, v metadata.Volume, ref Ref) (P
 	return c.PointAt(ctx, b, ref)
 }
 
-// pinSnapshot creates the pin of a snapshot whose name is free.
+// pinSnapshot records a snapshot in the metadata service, so that restore point p does not expire.
+// It fails if the name is taken.
 func (c *Client) pinSnapshot(ctx context.Context, p Point, name string) error {
 	_, err := p.At.Name(ctx, name)
 	if err == nil || errors.Is(err, block.Corrupt) {
@@ -125,8 +126,8 @@ func (c *Client) ownSnapshot(ctx context.Context, b Backup, name string) (view.N
 	return n, cmp.Or(failed, err)
 }
 
-// withPinned adds to names the snapshots that the cluster's record has but the store lacks. r may
-// be nil.
+// withPinned adds to names, the snapshots found in the backup store, those that only the metadata
+// service's record r has. r may be nil.
 func withPinned(names []view.Named, r *tracked) []view.Named {
 	if r == nil {
 		return names
@@ -273,8 +274,8 @@ func (c *Client) DeleteSnapshot(ctx context.Context, nameOrID, name string) (Sna
 	return Snapshot{cmp.Or(of.Name, nameOrID), of.At.ID, name, n.Time}, c.removeSnapshot(ctx, of, name)
 }
 
-// locatePinned is locate, but also accepts the ID of a deleted volume whose snapshot exists only in
-// the cluster's record, as after a change of store.
+// locatePinned finds a volume's backup, like locate. It also accepts the ID of a deleted volume
+// whose snapshot only the metadata service knows, as after a switch to another backup store.
 func (c *Client) locatePinned(ctx context.Context, nameOrID, snapshot string) (Backup, error) {
 	b, missing := c.locate(ctx, nameOrID, snapshot)
 	id, notID := block.ParseVolumeID(nameOrID)

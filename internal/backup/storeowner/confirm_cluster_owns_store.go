@@ -21,11 +21,12 @@ import (
 // relistEvery is the pause between listings while waiting for an ownership token to appear.
 const relistEvery = 5 * time.Second
 
-// errSuperseded restarts an ownership check that another check, or a new generation, has overtaken.
+// errSuperseded restarts a check of who owns the backup store, if the cluster's state has changed.
 var errSuperseded = block.Errorf(block.Stale, "the cluster's backup state changed while ownership of the store was being confirmed")
 
-// Gate confirms that the cluster owns its store by running token rounds (list, write a token, list
-// again), one at a time. It is safe for concurrent use.
+// Gate confirms that no other cluster is using this cluster's backup store. Each check lists the
+// ownership tokens (empty objects), writes a new one and lists again. Checks run one at a time, and
+// a Gate is safe for concurrent use.
 type Gate struct {
 	records *client.Client
 	clock   clock.Clock
@@ -79,9 +80,9 @@ func (g *Gate) Confirm(ctx context.Context, s objstore.Store) (record.Cluster, e
 	return c, OwnershipError(c)
 }
 
-// Recheck is Confirm for a compactor. It also lists the tokens, because a copy of the cluster may
-// have written one since the last round, and a new manifest would permanently exclude that copy's
-// packs from the history.
+// Recheck confirms that the cluster owns store s, like Confirm, but always lists the ownership
+// tokens. A compactor needs that: a copy of the cluster may have begun writing since the last
+// check, and a new manifest would permanently exclude that copy's packs from the history.
 func (g *Gate) Recheck(ctx context.Context, s objstore.Store) (record.Cluster, error) {
 	c, err := g.Confirm(ctx, s)
 	if err != nil || !hasTokens(c) {
@@ -215,9 +216,9 @@ func (g *Gate) lost(ctx context.Context, s objstore.Store, c record.Cluster) err
 }
 
 const (
-	// tokensKept is how many of the newest tokens stay in the store.
+	// tokensKept is how many of the newest ownership tokens stay in the backup store.
 	tokensKept = 16
-	// tokensListed bounds a listing. The tokens in it beyond tokensKept are deleted.
+	// tokensListed limits a listing of ownership tokens. Those listed beyond tokensKept are deleted.
 	tokensListed = 2 * tokensKept
 )
 
@@ -240,7 +241,7 @@ func parseToken(cluster block.ClusterID, k objstore.Key) (t record.Token, ok boo
 	return t, err == nil && t.Number != 0 && tokenKey(cluster, t) == k
 }
 
-// Tokens returns a cluster's newest tokens in a store, the newest first. It ignores other files.
+// Tokens returns a cluster's newest ownership tokens in s, newest first. It ignores other files.
 func Tokens(ctx context.Context, s objstore.Store, cluster block.ClusterID) ([]record.Token, error) {
 	var seen []record.Token
 	for o, err := range objstore.All(ctx, s, tokenPrefix(cluster), "") {
@@ -256,7 +257,8 @@ func Tokens(ctx context.Context, s objstore.Store, cluster block.ClusterID) ([]r
 	return seen, nil
 }
 
-// missing reports whether a listing lacks the confirmed token, although it is too new to have been pruned.
+// missing reports whether the listing seen lacks the cluster's last confirmed ownership token,
+// although that token is too new to have been pruned.
 func missing(confirmed record.Token, seen []record.Token) bool {
 	if confirmed == (record.Token{}) || slices.Contains(seen, confirmed) {
 		return false

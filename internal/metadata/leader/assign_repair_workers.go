@@ -134,8 +134,8 @@ func (wp *workerPool) opened(id block.VolumeID) {
 	}
 }
 
-// ended returns what replaces s when the repair worker exits with work left: an assignment with no
-// worker, and a longer backoff before the next one.
+// ended returns the state that follows s when its repair worker exits with work left: no worker is
+// assigned, and the backoff before the next one doubles.
 func (s assignment) ended(now time.Duration) assignment {
 	backoff := min(workerBackoff<<min(s.unfinished, 10), maxWorkerBackoff)
 	return assignment{died: s.died, unfinished: s.unfinished + 1, notBefore: now + backoff}

@@ -50,7 +50,6 @@ func (c *clocks) record(id metadata.MemberID, reading time.Time, asked time.Dura
 	c.mu.zero[id] = reading.Round(0).Add(-(asked + c.clock.Elapsed()) / 2)
 }
 
-// retain forgets the clocks of removed members.
 func (c *clocks) retain(members []metadata.Member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

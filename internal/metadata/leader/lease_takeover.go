@@ -81,9 +81,9 @@ func (l *lease) yieldTo(from requester, v metadata.Volume, now time.Time) error 
 	return nil
 }
 
-// rivalOf returns a live client of the lease that has the given name, but may be another machine. A
-// name of the form "machine/attachment" is unique to one machine, so it has no such rival. Gateways
-// below cluster version 7 do not report which clients are alive, and yield none either.
+// rivalOf returns a responsive client of the lease's gateway that has the given name, and so may be
+// a different machine with the same name. A name of the form "machine/attachment" is unique, so it
+// has no rival. Gateways below cluster version 7 do not report responsiveness, so none is found.
 func (l *lease) rivalOf(client string) (metadata.Served, bool) {
 	i := slices.IndexFunc(l.served, func(c metadata.Served) bool { return c.Name == client && !c.Silent })
 	if i < 0 || client == "" || l.level < metadata.CertificateEntryLevel {
@@ -110,10 +110,10 @@ func machineOf(client string) string {
 	return name
 }
 
-// sameClient reports whether served, a client of another gateway, is the requesting client asks.
-// Both have the form "machine" or "machine/ID", where ID names one attachment on one machine. The
-// same machine name with another ID may be a clone of the machine: if the served client were gone,
-// its gateway would report it without the ID.
+// sameClient reports whether two client names denote the same client: asks is requesting the
+// volume, and served uses it through another gateway. A name is "machine" or "machine/ID", where ID
+// names one attachment. Different IDs do not match, as one machine may be a clone of the other. A
+// gateway drops the ID from the name of a client that is gone, which then does match.
 func sameClient(asks, served string) bool {
 	return served == asks || served == machineOf(asks)
 }
@@ -185,7 +185,7 @@ func (m *memory) orphanLocked(id block.VolumeID, client string, l *lease) {
 	m.mu.orphans[id][client] = o
 }
 
-// returnedLocked stops counting clients as waiting for a gateway once one serves them again.
+// returnedLocked removes clients that have reconnected from those waiting for volume id's gateway.
 func (m *memory) returnedLocked(id block.VolumeID, clients []string) {
 	for _, c := range clients {
 		delete(m.mu.orphans[id], machineOf(c))

@@ -82,8 +82,8 @@ func (ld *Leader) PlaceGroup(ctx context.Context, id block.VolumeID, epoch block
 	read := func() []metadata.Node { return ld.repair.markUnreachable(gateway, ld.Nodes(false)) }
 	chosen, done, err := ld.mem.pending.choose(read, func(nodes []metadata.Node) ([]block.NodeID, error) {
 		if justElected = ld.mem.justElected(); justElected { // checked after read, in case a new term began meanwhile
-			// A node that seems down may just not have reported to this leader yet. Place nothing
-			// on it until that is known.
+			// A node that seems down may just not have reported to this new leader yet. So require a usable
+			// node for every copy, rather than only for a write quorum.
 			quorum.Write = quorum.Copies
 		}
 		return placement.Choose(nodes, quorum)
@@ -225,7 +225,8 @@ func (ld *Leader) Group(nameOrID string, index block.PGIndex) (v metadata.Volume
 	return v, pg, err
 }
 
-// QuoteGroup names a group in a command, which then applies only at v's and pg's epochs (R23).
+// QuoteGroup identifies pg in a Raft command, with the current volume and membership epochs. The
+// command is refused if either has changed (R23).
 func QuoteGroup(v metadata.Volume, pg metadata.PGConfig) *pb.GroupChange {
 	return &pb.GroupChange{Volume: metadata.IDToPB(v.ID), Epoch: uint32(v.Epoch), Pg: uint32(pg.Index), Membership: uint32(pg.Membership)}
 }

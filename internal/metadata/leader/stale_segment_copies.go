@@ -160,9 +160,9 @@ func (ld *Leader) TrustGroup(ctx context.Context, id block.VolumeID, req *pb.Tru
 	scl := block.LSN(req.GetScl())
 	dropsCopies := len(req.GetLost()) > 0 || len(req.GetVoters()) > 0
 	settles := dropsCopies || scl < pg.Reached || pg.GivenUp > 0
-	// A request with a membership epoch was built by metadata.PlanTrust, which names any lost copies.
-	// If it names none, every copy in the quorum set can still be fenced, so keep any requirement that
-	// the next gateway fence them all (R30).
+	// After copies were declared lost, the next gateway must fence all remaining copies (R30). Keep
+	// that requirement if they are all still there, which is known if the request names no lost copy
+	// and was planned by metadata.PlanTrust (only such requests have a membership epoch).
 	keepFence := req.GetMembership() > 0 && !dropsCopies
 	switch {
 	case !placed:
@@ -185,7 +185,6 @@ func (ld *Leader) TrustGroup(ctx context.Context, id block.VolumeID, req *pb.Tru
 	return nil
 }
 
-// groupKey identifies a protection group of a volume.
 type groupKey struct {
 	volume block.VolumeID
 	pg     block.PGIndex

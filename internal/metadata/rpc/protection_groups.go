@@ -109,7 +109,6 @@ func groupChange(req *pb.ChangeRequest) *pb.GroupChange {
 	return &pb.GroupChange{Volume: req.GetVolume(), Epoch: req.GetEpoch(), Pg: req.GetPg(), Membership: req.GetMembership()}
 }
 
-// groupReply builds a reply with the group as it is after a command.
 func groupReply(r consensus.Applied, err error) (*pb.PGsReply, error) {
 	if err != nil {
 		return nil, err

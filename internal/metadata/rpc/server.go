@@ -44,7 +44,7 @@ const (
 	minKeepalive     = 5 * time.Second
 )
 
-// Consensus is what the handlers need from their member. *consensus.Node implements it with Raft,
+// Consensus is the local Raft member, as the RPC handlers use it. *consensus.Node implements it,
 // and documents the methods.
 type Consensus interface {
 	Cluster() block.ClusterID

@@ -15,10 +15,10 @@ type Settled struct {
 	table table
 	data  int // blocks of data
 	dirty int // leaves that the next checkpoint has to write
-	// Since is the LSN from which each leaf's last change is known. Earlier ZERO and TRIM records may
-	// be gone from the log, so any leaf may have changed as late as Since.
+	// Since is the LSN from which the last change of each leaf (2 MiB of blocks) is known. Earlier
+	// ZERO and TRIM records may be gone from the log, so any leaf may have changed as late as Since.
 	Since block.LSN
-	// Gone, if not nil, is called for each data block that is replaced or wiped.
+	// Gone, if not nil, is called with the location of each block that is overwritten or wiped.
 	Gone func(Location)
 }
 
@@ -64,7 +64,6 @@ func (t *Settled) From(b block.Index) Reader {
 	return r
 }
 
-// enter positions r at block next of the given leaf.
 func (r *Reader) enter(leaf, next int) {
 	r.leaf, r.next, r.blocks, r.at, r.rest = leaf, next, nil, 0, 0
 	if l := r.table.find(leaf); l != nil {
@@ -123,14 +122,14 @@ func (t *Settled) MaxLSN(leaf int) block.LSN {
 // SetMaxLSN sets the LSN of the last change applied to a leaf.
 func (t *Settled) SetMaxLSN(leaf int, lsn block.LSN) { t.table.make(leaf).maxLSN = lsn }
 
-// Forget resets the LSNs of all leaves, as if no change had been applied to them. It keeps the
-// blocks.
+// Forget clears the last-change LSN of every leaf (2 MiB of blocks), as if no change had been
+// applied to it. The blocks' locations are kept.
 func (t *Settled) Forget() {
 	t.Since = 0
 	t.table.each(func(_ int, l *leaf) { l.maxLSN = 0 })
 }
 
-// Set records that block b has data at p, written at lsn.
+// Set records that the data of block b, written at lsn, is at log location p.
 func (t *Settled) Set(b block.Index, p Location, sum block.Sum, lsn block.LSN) {
 	l := t.table.make(int(b / LeafBlocks))
 	l.settled(lsn)
@@ -224,7 +223,7 @@ func (t *Settled) wipePage(no uint, l leaf) {
 	t.table.fill(no, l)
 }
 
-// wipePart wipes n blocks of a leaf.
+// wipePart marks n blocks of leaf l, starting at index from, as zeroed or trimmed.
 func (t *Settled) wipePart(l *leaf, from, n int, as defaultState) {
 	t.markDirty(l)
 	first, _ := search(l.blocks, from)
@@ -269,7 +268,6 @@ func (t *Settled) shrink(l *leaf) {
 	}
 }
 
-// dropBlocks subtracts the data blocks among blocks from the counts.
 func (t *Settled) dropBlocks(blocks []entry) {
 	for i := range blocks {
 		if e := &blocks[i]; e.kind().HasData() {
@@ -279,7 +277,6 @@ func (t *Settled) dropBlocks(blocks []entry) {
 	}
 }
 
-// replaced reports to t.Gone that the index no longer points to p.
 func (t *Settled) replaced(p Location) {
 	if t.Gone != nil {
 		t.Gone(p)
@@ -299,7 +296,7 @@ func (t *Settled) markDirty(l *leaf) {
 	}
 }
 
-// empty releases the blocks of a leaf.
+// empty frees a leaf's block entries, and clears its checkpoint state.
 func (t *Settled) empty(l *leaf) {
 	if l.dirty {
 		t.dirty--
@@ -308,7 +305,6 @@ func (t *Settled) empty(l *leaf) {
 	l.frozen, l.dirty, l.saved = false, false, Saved{}
 }
 
-// setBlocks replaces the blocks of a leaf, and updates the memory count.
 func (t *Settled) setBlocks(l *leaf, blocks []entry) {
 	t.table.memory += (cap(blocks) - cap(l.blocks)) * entrySize
 	l.blocks = blocks
