@@ -20,7 +20,6 @@ type Settings struct {
 	Patience time.Duration   `json:"patience"`
 }
 
-// changeRequest is a request for new settings. The Supervisor answers it exactly once.
 type changeRequest struct {
 	to    Settings
 	reply chan error

@@ -19,8 +19,8 @@ import (
 	"github.com/sextantdisk/sextant/internal/tlsconn"
 )
 
-// socket is the helper's duplicate of a socket that the kernel's driver uses. The helper never
-// reads from it.
+// socket is this process's duplicate of the gateway connection that the kernel's NBD driver uses.
+// Only the kernel reads from it.
 type socket struct {
 	file     *os.File
 	raw      syscall.RawConn // the connection to the gateway: file, or the socket below TLS
@@ -194,9 +194,9 @@ func tryGateways(gateways []greet.Address, open func(greet.Address) (*socket, gr
 		strings.Join(down, ", "))
 }
 
-// openNamed opens the volume with an export name that identifies this machine (A6). It rejects two
-// kinds of server that do not support such names: an old gateway, and a third-party NBD server,
-// which accepts any name and may have a write cache (A15).
+// openNamed opens the volume under an NBD export name that also identifies this machine (A6). It
+// rejects two kinds of server that cannot interpret such a name: an old gateway, and a third-party
+// NBD server, which accepts any name and may have a write cache (A15).
 func (k *Supervisor) openNamed(ctx context.Context, gateway greet.Address) (*socket, greet.Export, error) {
 	name := k.cfg.name(k.cfg.Volume, greet.NewAttachment)
 	s, e, err := open(ctx, gateway, name)

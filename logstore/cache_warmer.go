@@ -39,7 +39,7 @@ type warmer struct {
 	spare []warmRange // owned by the goroutine, and swapped with mu.ranges
 }
 
-// KeepWarm notes that g is being read by a client that will read from this copy again.
+// KeepWarm notes a client's read, so that the segment's new writes are loaded into the page cache.
 func (g *Segment) KeepWarm() { g.lastRead.note(g.store.cfg.Clock.Now()) }
 
 // warmRange is the pages [from, to) of a log file.
@@ -79,7 +79,8 @@ func (w *warmer) appended(g *Segment, d *format.Descriptor, l format.Location, n
 	w.addLocked(f, from, from+format.PageNo(d.Count))
 }
 
-// hasLocked reports whether the range last queued for warming is in f and extends past page at.
+// hasLocked reports whether the last range queued for prefetch is in f and ends after the given
+// page.
 func (w *warmer) hasLocked(f *logFile, at format.PageNo) bool {
 	k := len(w.mu.ranges) - 1
 	return k >= 0 && w.mu.ranges[k].file == f && w.mu.ranges[k].to > at

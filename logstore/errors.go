@@ -64,7 +64,8 @@ func flushError(err error, what, name string) error {
 const (
 	// transientRetryDelay is the delay before a retry after running out of descriptors or memory.
 	transientRetryDelay = 20 * time.Millisecond
-	// transientLogInterval is the minimum interval between warnings about such a shortage.
+	// transientLogInterval is the minimum interval between warnings about a lack of descriptors or
+	// memory.
 	transientLogInterval = 10 * time.Second
 )
 
@@ -103,8 +104,8 @@ func (w *hotLog) retryLater(err error) error {
 	return nil
 }
 
-// retryingFS retries a rename or removal that fails with a transient error, because it may be the
-// second half of an operation whose first half is done. Neither call needs a descriptor.
+// retryingFS retries renames and removals that fail for lack of memory or the like. They may be the
+// last step of an operation that must not be left half done. Neither needs a file descriptor.
 type retryingFS struct {
 	*vfs.Pool
 	cfg  *Config

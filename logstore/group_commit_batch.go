@@ -136,7 +136,7 @@ func isShort(p []byte, direct bool) bool {
 	return direct && block.ByteCount(len(p)) <= shortPiece
 }
 
-// short returns the total size of the payloads that are copied.
+// short returns the total size of the payloads small enough to be copied into the batch's buffer.
 func (b *batch) short(direct bool) (n int) {
 	for i := range b.items {
 		if p := b.items[i].payload; isShort(p, direct) {

@@ -70,9 +70,9 @@ func (g *Segment) BeginHydration() error {
 	return err
 }
 
-// EnqueueCopy enqueues blocks copied from a peer as COPY records, like Store.Enqueue. Error kinds
-// of the ticket: Invalid (the segment is not hydrating, a run is not within one index leaf, or a
-// run's Cut is below the segment's floor), and those of Store.Enqueue.
+// EnqueueCopy queues blocks copied from a peer for writing to the log, like Store.Enqueue. The
+// ticket fails as for Store.Enqueue, or with Invalid if BeginHydration was not called, a run
+// crosses a 2 MiB boundary, or a run was read at an LSN below this segment's oldest readable one.
 func (g *Segment) EnqueueCopy(runs []CopyRun) *Ticket {
 	t := &Ticket{store: g.store}
 	t.steps = t.one[:0]
@@ -114,7 +114,6 @@ func (g *Segment) checkCopy(runs []CopyRun) error {
 	return nil
 }
 
-// check returns nil if r is well-formed. Error kind: Invalid.
 func (r *CopyRun) check() error {
 	data := 0
 	if r.Kind == format.RunData {
@@ -135,11 +134,11 @@ func (r *CopyRun) check() error {
 	return nil
 }
 
-// Hydrate finishes copying blocks from peers; the segment continues with log records after the LSN
-// cut. Every index leaf (2 MiB range) that changed after Hydration().After must have been copied as
-// of cut or later. On return the SCL is at least cut, but reads must wait until it reaches the
-// highest LSN as of which any leaf was copied. Error kinds: Invalid, Unavailable (some leaves are
-// only partly copied and are not used; the caller must begin again), and those of Wait.
+// Hydrate finishes copying blocks from peers; the segment's log then continues after the LSN cut.
+// Every 2 MiB range that changed after Hydration().After must have been copied as of that LSN or
+// later. On return the segment is complete up to that LSN, but reads must wait until its log
+// reaches the highest LSN as of which any range was copied. Error kinds: Invalid, Unavailable (some
+// ranges are only partly copied and are not used; the caller must begin again), and those of Wait.
 func (g *Segment) Hydrate(cut block.LSN) error {
 	g.mu.RLock()
 	x := &g.mu.index

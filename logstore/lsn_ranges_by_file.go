@@ -39,7 +39,7 @@ type spanTable struct {
 	}
 }
 
-// segmentSpans holds the rows of one segment, in ascending file order. No row is empty.
+// segmentSpans holds one segment's LSN range in each log file, in file order, in non-empty rows.
 type segmentSpans struct{ rows []spanRow }
 
 type spanRow struct {
@@ -48,8 +48,9 @@ type spanRow struct {
 	min   block.LSN        // lowest LSN of the spans
 }
 
-// maxRowFiles limits the log files in one row of a segment's LSN ranges. A search scans the list of
-// rows and then one row, and on a large disk this value makes the two cost about the same.
+// maxRowFiles is the most log files in one row of the two-level table of a segment's LSN ranges. A
+// search scans the list of rows and then one row. On a large disk, the two then cost about the
+// same.
 const maxRowFiles = 128
 
 // row returns the index of the row that contains file f, or would contain it.
@@ -72,7 +73,6 @@ func (g *segmentSpans) find(f format.FileSeq) *ckpt.Span {
 	return nil
 }
 
-// insert adds file f, which must not be present.
 func (g *segmentSpans) insert(f format.FileSeq, s ckpt.Span) {
 	if len(g.rows) == 0 {
 		g.rows = append(g.rows, spanRow{min: noSpan.Min})

@@ -149,7 +149,6 @@ func (g *Segment) isIntact(f index.Found, meta block.CipherMeta) bool {
 	return ok && err == nil && is[0] == meta
 }
 
-// newestVersion returns the version of block b as of the SCL.
 func (g *Segment) newestVersion(b block.Index) index.Found {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -214,8 +213,8 @@ func (g *Segment) readVersionLSN(v version) (version, error) {
 		case !ok || r.Desc.Seg != g.idx || r.Desc.LSN == 0:
 			return false
 		case r.Desc.Type == format.TypeReloc && r.Desc.Prev == r.Desc.LSN:
-			// The cleaner moved this block without knowing its LSN. Older builds then logged the oldest
-			// readable LSN, but a block copied from a peer may be newer than that.
+			// Garbage collection moved this block without knowing its LSN, so use an upper bound. Older
+			// builds logged the oldest readable LSN, but a block copied from a peer may be newer than that.
 			v.lsn = max(r.Desc.LSN, v.copied)
 			v.prev = v.lsn
 		default:
@@ -226,8 +225,8 @@ func (g *Segment) readVersionLSN(v version) (version, error) {
 	return v, err
 }
 
-// confirmVersion checks that v, the local version of block b as of the LSN m.At, is the version
-// that a peer wants for a repair. It compares LSNs. Error kinds: NotFound, Unavailable.
+// confirmVersion checks, by comparing LSNs, that the local version v of block b is the version that
+// a peer has asked for to repair its own copy. Error kinds: NotFound, Unavailable.
 func (g *Segment) confirmVersion(m chain.Match, b block.Index, v version) error {
 	if !v.At.HasData() {
 		return block.Errorf(block.NotFound, "block %d of segment %v holds no data at LSN %v", b, g.id, m.At)
@@ -279,8 +278,8 @@ func (g *Segment) ReadVersion(b block.Index, s chain.Span, dst *ReadResult) erro
 	return dst.complete(err)
 }
 
-// complete carries out a planned read, waiting for the disk if necessary. If err, the result of the
-// planning, is not nil, it only releases the read's resources and returns err.
+// complete performs a read whose blocks have been looked up, waiting for the disk if necessary. If
+// the lookup failed with err, it only releases the read's resources and returns err.
 func (r *ReadResult) complete(err error) error {
 	if err != nil {
 		return r.end(err)

@@ -309,7 +309,6 @@ type signal chan struct{}
 
 func newSignal() signal { return make(signal, 1) }
 
-// notify sends the signal without blocking.
 func (s signal) notify() {
 	select {
 	case s <- struct{}{}:

@@ -11,8 +11,8 @@ import (
 type visitor interface {
 	// file is called at the start of each file. bad is the number of its unreadable header copies.
 	file(f *logFile, bad int) error
-	// batch is called for each batch. fr is valid during the call, and rd may be used to read the
-	// payload.
+	// batch is called for each batch of records in the log. fr, its decoded header, is valid only
+	// during the call. rd may be used to read the payload.
 	batch(f *logFile, fr *format.Frame, rd *frameReader) error
 	// damage is called where a part of the log is lost.
 	damage(d Damage) error
@@ -29,7 +29,7 @@ type logEnd struct {
 	lost     bool            // at least one later file has been lost
 }
 
-// position returns the position from which a replay would continue after e.
+// position converts the end of the log to a checkpoint position, from which a replay can resume.
 func (e *logEnd) position() ckpt.Position {
 	return ckpt.Position{File: e.seq, Page: e.page, LastPage: e.lastPage, Batch: e.batch}
 }
@@ -43,12 +43,12 @@ type foundFile struct {
 	size block.ByteCount
 }
 
-// walker reads a log to its end, starting at its first file or at a position.
+// walker reads the on-disk log to its end, from its first file or from a checkpoint's position.
 type walker struct {
 	parts []foundFile // ascending; none before from's file
 	from  ckpt.Position
 	freed map[format.FileSeq]bool // files that are expected to be missing
-	// ends maps a file whose successor is gone to the page at which the file ended.
+	// ends has the end page of each log file whose next file, which recorded that, is gone.
 	ends          map[format.FileSeq]format.PageNo
 	ignoreFooters bool // read batches, not footers
 	v             visitor
@@ -115,7 +115,8 @@ func (w *walker) length() (n block.ByteCount) {
 	return n
 }
 
-// checkLink reports damage if the file before w.parts[i] is missing and was not freed.
+// checkLink reports damage if the log file before the i-th is missing, and not because it was
+// freed.
 func (w *walker) checkLink(i int) error {
 	f := w.parts[i].file
 	if f == nil || f.header.Seq == w.from.File {
@@ -147,7 +148,7 @@ func (w *walker) limit(i int) (at format.PageNo, sealed, known bool) {
 	return 0, !last, false
 }
 
-// walkFile walks file w.parts[i]. midway starts it at the checkpoint's position in that file.
+// walkFile reads the i-th log file: from the checkpoint's position if midway is set, or else whole.
 func (w *walker) walkFile(i int, midway bool) error {
 	p := &w.parts[i]
 	size := format.PageNo(p.size / format.PageSize)
@@ -193,9 +194,9 @@ func (w *walker) walkFile(i int, midway bool) error {
 	}
 }
 
-// walkFooter walks a file's batches from its footer, if it has one, so that the caller only has to
-// read the page after them. A footer is written only once the next file exists. So if the last hot
-// file has a footer, its successor has been lost, with unknown contents.
+// walkFooter reads a log file's batch headers from its footer, if it has one, which saves scanning
+// the file. A footer is written only once the next file exists. So if the last file of new writes
+// has a footer, the file after it has been lost, with unknown contents.
 func (w *walker) walkFooter(p *foundFile, rd *frameReader, reader vfs.File, sealed bool) error {
 	if w.ignoreFooters {
 		return nil
@@ -246,8 +247,8 @@ func (w *walker) checkPosition(p *foundFile, rd *frameReader) error {
 	return w.v.damage(Damage{Kind: DamageBatch, File: p.name, Offset: w.from.LastPage.Bytes(), Length: (w.from.Page - w.from.LastPage).Bytes()})
 }
 
-// take visits the frame that rd has decoded. In the last file the frame may be torn, so take holds
-// it back and visits the previous frame instead.
+// take passes the batch that rd has decoded to the visitor. In the last log file it may be a torn
+// write, so take holds it back and passes on the previous batch instead.
 func (w *walker) take(f *logFile, rd *frameReader, sealed bool) error {
 	fr := &rd.frame
 	if fr.Seq != w.end.batch+1 {
@@ -278,9 +279,9 @@ func (w *walker) visitHeld(f *logFile, rd *frameReader) error {
 	return w.v.batch(f, &w.held, rd)
 }
 
-// finish handles a page at which no valid batch starts. It decides whether that is the end of the
-// file, a torn write or damage, and acts on that. more is true if valid batches follow the damage.
-// A file whose end no later file records is taken to end after its last valid batch.
+// finish handles a page of a log file at which no valid batch starts: the end of the file, a torn
+// write or damage. It returns true if valid batches follow the damage. Normally the next file
+// records where this one ends. If none does, the file is taken to end after its last valid batch.
 func (w *walker) finish(p *foundFile, rd *frameReader, e format.Ending, limit format.PageNo, known bool) (more bool, err error) {
 	at, resume := w.end.page, format.PageNo(0)
 	if !e.AtEnd {
@@ -312,7 +313,7 @@ func (w *walker) finish(p *foundFile, rd *frameReader, e format.Ending, limit fo
 	}
 }
 
-// gap reports damage and skips to page to.
+// gap reports the damage d in a log file, and resumes reading at the given page.
 func (w *walker) gap(p *foundFile, rd *frameReader, d Damage, to format.PageNo) error {
 	if err := w.visitHeld(p.file, rd); err != nil {
 		return err

@@ -68,8 +68,8 @@ func (s *Server) replacePrevious(c *conn, e *Export) error {
 	return nil
 }
 
-// refusalLocked returns why next, a new connection with the same client name, may not replace c
-// while c's machine is alive (L15). It returns nil if next may replace c.
+// refusalLocked returns an error if the new connection next may not replace c, a connection from a
+// client of the same name whose machine is still alive (L15).
 func (c *conn) refusalLocked(next *conn, e *Export) error {
 	if err := takeover.Check(c.party, next.party, e.Name, e.Client); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// pageBytes is the maximum size of a peer's reply. The rate limiter charges each request for
-	// records this many bytes.
+	// pageBytes is the maximum size of a peer's reply. The catch-up rate limit counts every request
+	// for log records as this many bytes.
 	pageBytes = block.ByteCount(wire.MaxPayload)
 	// pipelineDepth is the number of requests in flight to one peer.
 	pipelineDepth = 2
@@ -20,8 +20,8 @@ const (
 	leafPart = block.Count(64)
 )
 
-// source fetches what the pull.Machine requests from one peer, over its own connection. Its
-// goroutine executes run until the pull ends.
+// source is the connection to one peer from which a lagging segment fetches data. Its goroutine
+// sends the catch-up state machine's requests until the catch-up ends.
 type source struct {
 	p        *puller
 	i        pull.Peer
@@ -40,8 +40,8 @@ func (p *puller) addSource(peer wireclient.Peer) {
 // request queues e for the peer. It never blocks: the channel fits all outstanding requests.
 func (src *source) request(e pull.Effect) { src.requests <- e }
 
-// run sends requests and receives replies until the pull ends. After an error the peer is
-// considered lost, and all its requests fail.
+// run sends requests to the peer and receives its replies until the catch-up ends. After an error
+// the peer is considered lost, and all its requests fail.
 func (src *source) run() {
 	defer func() {
 		if src.link != nil {

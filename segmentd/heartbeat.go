@@ -126,9 +126,9 @@ func (r *reporter) sendHeartbeat() {
 	}
 }
 
-// stop shuts the daemon down because the metadata service has refused it with the error why. The
-// exit error is always Unavailable (retryable): a restart may fix the cause, and otherwise the next
-// registration reports the cause again.
+// stop shuts the daemon down because the metadata service has refused it; the argument is the
+// refusal. The exit error is always Unavailable (retryable): a restart may fix the cause, and
+// otherwise the next registration reports the cause again.
 func (r *reporter) stop(why error) {
 	s := r.s
 	s.log.Error("stopping: the metadata service refuses this process", "err", why)
@@ -219,9 +219,9 @@ func (s *Server) Report() Report {
 const positionSaveEvery = time.Minute
 
 // metadataPosition is the last Raft log position that this daemon heard from the metadata service,
-// as term and index, such as 4.17. It is saved in the data directory, so that the daemon can
-// recognize a metadata member that was rolled back (rule D8). The heartbeat goroutine owns it, and
-// afterwards the goroutine that closes the daemon.
+// as term and index, such as 4.17. It is saved in the data directory, so that a metadata member
+// whose log has been rolled back to before it can be detected (rule D8). Only the heartbeat
+// goroutine uses it and, once that has ended, the goroutine that closes the daemon.
 type metadataPosition struct {
 	current, saved string
 	lastSave       time.Time // time of the last attempt to save

@@ -38,7 +38,6 @@ func (a *admission) init(limit block.ByteCount, c clock.Clock) {
 	a.mu.freed = make(chan struct{})
 }
 
-// try admits n bytes if there is room.
 func (a *admission) try(n block.ByteCount) bool {
 	if used := a.used.Add(int64(n)); used <= a.limit || used == int64(n) {
 		return true

@@ -28,8 +28,8 @@ import (
 type encryptor struct {
 	*writerSession
 	cipher atomic.Pointer[crypt.Cipher] // holds all keys of one revision
-	// wrapped holds the data keys in cipher, or newer ones, encrypted for the volume's key holders.
-	// The backup stores them with the data.
+	// wrapped holds the volume's data keys in encrypted form, which the backup stores with the data.
+	// They are the keys in use, or newer ones.
 	wrapped atomic.Pointer[metadata.Keys]
 	draw    crypt.Draw // random part of every nonce, chosen when the volume is opened
 	// revision is the revision of the keys in use. rekeying is true while newer keys are being
@@ -43,7 +43,7 @@ type encryptor struct {
 	// volume no longer needs, because a read in flight may still need them. Only rekey modifies it.
 	knownKeys []block.DataKey
 	// keysChanged wakes the background re-encryption when the keys may have changed. rewritten is the
-	// volume offset that re-encryption had reached at that time.
+	// volume offset up to which data has been re-encrypted, as last reported by the metadata service.
 	keysChanged chan struct{}
 	rewritten   atomic.Uint64
 	rewriting   atomic.Bool // a block is being rewritten; see rewriteBlock
@@ -189,8 +189,8 @@ func (e *encryptor) countBadReply(node block.NodeID) {
 // verifies reports whether each read must be confirmed by a copy in another zone (--verify-reads, E10).
 func (e *encryptor) verifies() bool { return e != nil && e.wrapped.Load().VerifyReads }
 
-// report adds the key revision to the counters that a lease renewal sends. It also adds the number
-// of wrong replies from each node, for as many nodes as fit.
+// report adds the revision of the keys in use to the counters that a lease renewal sends. It also
+// adds, for as many nodes as fit, how many of the node's replies held the wrong data.
 func (e *encryptor) report(counters map[string]uint64) {
 	if e == nil {
 		return

@@ -22,14 +22,15 @@ import (
 // check and the write (K17), which package rmw ensures.
 
 const (
-	// unitBlocks is the number of blocks that are copied together: the size of the largest record.
+	// unitBlocks is how many blocks are restored from the backup at a time: one full log record, 1
+	// MiB.
 	unitBlocks = block.MaxRecordBlocks
-	// fillConcurrency is how many units are in flight while clients are idle. fillConcurrencyBusy
-	// is how many while they are active.
+	// fillConcurrency is how many 1 MiB ranges are restored from the backup at once while clients are
+	// idle. fillConcurrencyBusy is the limit while they are active.
 	fillConcurrency     = 16
 	fillConcurrencyBusy = 2
 	fillRetry           = 5 * time.Second
-	// maxFailedGroups is how many groups may fail before the origin is considered unreachable.
+	// maxFailedGroups is how many groups may fail to restore before the backup counts as unreachable.
 	maxFailedGroups = 3
 	// maxTouched limits the queue of 1 MiB ranges that are restored from the backup first, because
 	// clients have read them. A range that does not fit is left to the sequential restore.
@@ -89,8 +90,8 @@ func (o *origin) failing() bool {
 var errLowOnSpace = block.Errorf(block.NoSpace, "copying from the backup is paused because the volume's disks are too full; "+
 	"the remaining data is read from the backup until there is room")
 
-// commitFilled tells the metadata service that the restore from the backup is complete. Until then,
-// no trim may deallocate restored blocks, because they would read as the backup's data again (K22).
+// commitFilled tells the metadata service that the restore from the backup is complete. Until then
+// unallocated blocks are read from the backup, so a trim must not deallocate any (K22).
 func (o *origin) commitFilled() {
 	v := o.v
 	for v.ctx.Err() == nil {
@@ -108,7 +109,8 @@ func (o *origin) commitFilled() {
 	}
 }
 
-// fillTouched copies the parts of the backup that clients have read, ahead of the sequential pass.
+// fillTouched restores the ranges that clients have read, ahead of the sequential background
+// restore.
 func (o *origin) fillTouched(room *semaphore.Weighted) {
 	last := unit{pg: ^block.PGIndex(0)}
 	for {
@@ -254,8 +256,9 @@ func (backgroundWaiter) Flusher() Flusher { return noopFlusher{} }
 func (backgroundWaiter) HungUp() bool     { return false }
 func (backgroundWaiter) Cut() bool        { return false }
 
-// startUnit copies the 1 MiB range u from the backup in a new goroutine, once the semaphore room
-// allows, and then calls done. missing lists the blocks not yet restored, or is nil (see fetch).
+// startUnit restores the 1 MiB range u from the backup in a new goroutine, once the concurrency
+// limit allows, and then calls done. missing lists the blocks not yet restored; it is nil if a
+// client's read triggered the restore.
 func (o *origin) startUnit(ctx context.Context, room *semaphore.Weighted, u unit, missing []BlockRange, done func(error)) {
 	if o.v.lowOnSpace.Load() {
 		done(errLowOnSpace)
@@ -347,7 +350,7 @@ func (o *origin) copyUnit(ctx context.Context, u unit, missing []BlockRange) err
 	return <-results
 }
 
-// chanWaiter is a Waiter that receives the result of writing a unit.
+// chanWaiter is a Waiter that sends a background write's result on a channel.
 type chanWaiter chan error
 
 func (w chanWaiter) Done(err error)   { w <- err }
@@ -355,8 +358,8 @@ func (w chanWaiter) Flusher() Flusher { return noopFlusher{} }
 func (w chanWaiter) HungUp() bool     { return false }
 func (w chanWaiter) Cut() bool        { return false }
 
-// fillOp writes a unit of the backup's data to a group. It first asks a segment which blocks exist, and
-// then writes only the others. Like a partial-block write, it holds back overlapping writes meanwhile.
+// fillOp writes 1 MiB of restored data to a group, skipping the blocks that a segment reports as
+// already written. It holds back overlapping client writes meanwhile, so as not to overwrite them.
 type fillOp struct {
 	rmw.Item
 	g          *group

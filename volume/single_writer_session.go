@@ -21,9 +21,9 @@ type writerSession struct {
 	info  metadata.Volume // as of opening; for the current size, see groupTable
 	epoch block.VolumeEpoch
 	clean bool
-	// A former gateway that is unaware of a group serves it as zeroes until its lease expires.
-	// emptyUntil is that time for a group created now. knownUntil is that time for groups created
-	// before the previous epoch, or by that epoch's gateway (quorum.EmptyWaits).
+	// A former gateway that is unaware of a new group serves it as zeroes until its lease expires, so
+	// writes to the group must wait. emptyUntil ends the wait for a group created now. knownUntil ends
+	// it for groups created before the previous epoch, or by that epoch's gateway (quorum.EmptyWaits).
 	emptyUntil, knownUntil pg.Time
 	log                    *slog.Logger
 
@@ -68,7 +68,6 @@ func (s *writerSession) Info() metadata.Volume { return s.info }
 // Epoch returns the epoch under which this gateway writes.
 func (s *writerSession) Epoch() block.VolumeEpoch { return s.epoch }
 
-// ended returns why the volume was closed or fenced, or nil while it is in service.
 func (s *writerSession) ended() error {
 	if p := s.endErr.Load(); p != nil {
 		return *p
@@ -121,7 +120,8 @@ func (s *writerSession) ioTimeout() time.Duration {
 	return max(s.cfg.Hold, time.Duration(s.pauses.clientTimeout.Load()))
 }
 
-// expect sets when the lease goroutine is due to run. Running much later reveals a process pause.
+// expect sets when the lease renewal should next run. If it runs much later, the process was
+// paused.
 func (d *pauseDetector) expect(now, due pg.Time) {
 	d.runningSince(now)
 	d.due.Store(int64(due))
@@ -152,8 +152,8 @@ type jobQueue struct {
 	}
 }
 
-// add runs job on the volume's job goroutine, which then flushes the links and notifies the waiters
-// that job put in the outbox. It may be called with any lock held.
+// add queues job for the volume's job goroutine, which afterwards sends the messages and notifies
+// the waiters that job left in its outbox. It may be called with any lock held.
 func (q *jobQueue) add(job func(b *outbox)) {
 	q.mu.Lock()
 	over := q.mu.over

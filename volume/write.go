@@ -61,14 +61,14 @@ type change struct {
 	data       []byte             // RecordWrite: count blocks
 	cipherMeta []block.CipherMeta // set if the volume is encrypted; never modified
 	buf        *slab.Buffer       // backs data
-	// checked is true if it is known whether the blocks already exist. overwrites is true if the write
-	// may proceed even on full disks, as when it only replaces existing blocks.
+	// checked is true once it is known whether the target blocks are already allocated. overwrites is
+	// true if the write may proceed even on full disks, as when it only replaces allocated blocks.
 	checked, overwrites bool
 }
 
-// issue passes a change to the group's state machine, after any partial-block writes that it
-// overlaps. Until the group is open, the change waits here and not in the machine, because the
-// machine would not check whether the client has disconnected (D12).
+// issue passes a write, zero or trim to the group's state machine, after any partial-block writes
+// that it overlaps. Until the group is open it waits here, because the state machine would not drop
+// it if its client disconnected meanwhile (D12).
 func (g *group) issue(b *outbox, o *writeOp, c change) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -99,9 +99,9 @@ func (g *group) issueLocked(b *outbox, o *writeOp, c change) {
 	}
 }
 
-// recordLocked builds the record for a change and issues it. If the volume has shut down,
-// recordLocked fails the operation itself. The state machine may be dead before abandon reaches
-// this group, and a dead machine would drop the record without an answer.
+// recordLocked builds the log record for a change and passes it to the group's state machine. If
+// the volume has shut down, recordLocked fails the operation itself, because the state machine may
+// already have stopped, and would drop the record without an answer.
 func (g *group) recordLocked(b *outbox, o *writeOp, c change) {
 	err := g.v.ended()
 	switch {
@@ -207,10 +207,10 @@ func (s *groupTimeouts) drop(r *record) {
 	}
 }
 
-// shouldFailFast reports whether a new write should fail at once instead of waiting for its
-// timeout, hold. It should if earlier writes to this group have timed out and are still
-// uncommitted, or if the group has no reachable write quorum and the volume already keeps too many
-// timed-out bytes (R10). A write with a longer timeout than the earlier ones had may still wait.
+// shouldFailFast reports whether a new write should fail at once instead of waiting for its timeout
+// (the argument hold). It should if earlier writes to this group have timed out and are still
+// uncommitted, or if the group has no reachable write quorum and timed-out writes already use too
+// much memory (R10). A write with a longer timeout than the earlier ones had may still wait.
 func (s *groupTimeouts) shouldFailFast(hold time.Duration, r *membership) bool {
 	if int64(hold) > s.all.timeout.Load() {
 		return false

@@ -69,7 +69,6 @@ func (r *Record) MetaSize() int {
 	return recordSize + 4*len(r.Sums) + block.CipherMetaSize*len(r.Seals)
 }
 
-// decode reads a record and consumes its payload from the front of *payload.
 func (r *Record) decode(d *decoder, payload *[]byte) {
 	r.LSN = block.LSN(d.u64())
 	r.Prev = block.LSN(d.u64())

@@ -198,13 +198,13 @@ func (d *Driver) Resize(i Index, backend string, size block.ByteCount) error {
 	return d.reconfigure(i, backend, func(a *netlink.AttributeEncoder) { a.Uint64(attrSize, uint64(size)) })
 }
 
-// expireAfter is how long requests in flight survive after Expire.
+// expireAfter is the kernel's request timeout while Driver.Expire makes a device fail its I/O.
 const expireAfter = time.Second
 
-// Expire sets how long requests wait while the device has no socket. With a timeout of 0, all
-// waiting and new requests fail. Unlike with Patience, so do requests that were already sent on a
-// dead socket. With a nonzero timeout, requests wait again. Either way the driver overwrites the
-// device's io_timeout in sysfs.
+// Expire sets how long requests wait while the device has no socket. A timeout of 0 fails all
+// waiting and new requests, and (unlike Driver.Patience) also those already sent on a dead socket.
+// A nonzero timeout makes requests wait again. Either way the driver overwrites the device's
+// io_timeout in sysfs.
 func (d *Driver) Expire(i Index, backend string, timeout time.Duration) error {
 	after := time.Duration(0)
 	if timeout == 0 {

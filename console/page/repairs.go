@@ -26,7 +26,6 @@ type repair struct {
 	Scrub               scrub
 }
 
-// scrub summarizes the disks' scrub progress.
 type scrub struct{ Finished, Disks, Found, Unmended int }
 
 func (k *view) repair() repair {

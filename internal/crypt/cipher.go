@@ -140,7 +140,7 @@ type Draw uint32
 const (
 	// MaxCount is the number of nonces available each time a volume is opened, enough for 4 PiB.
 	MaxCount Count = 1 << 40
-	// ReopenCount is the count at which a writer reopens its volume, well before MaxCount.
+	// ReopenCount is how many nonces a gateway uses before it reopens the volume to get new ones.
 	ReopenCount = MaxCount / 2
 	// MaxDraw is the largest Draw.
 	MaxDraw Draw = 1<<24 - 1

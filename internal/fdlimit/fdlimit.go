@@ -103,7 +103,7 @@ type guarded struct {
 	lastLogged atomic.Int64
 }
 
-// Accept returns the next connection whose descriptor is outside the reserve.
+// Accept returns the next connection, closing those that got one of the reserved file descriptors.
 func (g *guarded) Accept() (net.Conn, error) {
 	for {
 		nc, err := g.Listener.Accept()

@@ -31,7 +31,8 @@ type Action uint8
 // The actions.
 const (
 	None Action = iota
-	// Ping: send a request unless one is outstanding, and call Watch.Expect if a reply is then due.
+	// Ping: the caller must ping the daemon, unless a request is already outstanding. If it then
+	// awaits a reply, it must call Watch.Expect.
 	Ping
 	// Probe: look up the daemon's address, handshake on a new connection, and call Watch.Probed.
 	Probe
@@ -58,9 +59,9 @@ type Watch struct {
 // NewWatch returns the Watch of a connection that was established at now.
 func NewWatch(now time.Duration) Watch { return Watch{checked: now} }
 
-// Check advances the Watch to now. heard reports whether anything has arrived since the last
-// call. queued is the length of the send queue: if it is not empty, an answer is due
-// without a ping.
+// Check updates the connection's timers and returns what to do. heard is true if anything has
+// arrived since the last call. queued is the size of the send queue: queued requests will get
+// replies, so no ping is needed.
 func (w *Watch) Check(now time.Duration, heard bool, queued block.ByteCount) Action {
 	step := min(now-w.checked, longestStep)
 	w.checked = now

@@ -32,7 +32,6 @@ type TLSOptions struct {
 	Anonymous  bool   // --tls-anonymous
 }
 
-// mode returns the effective mode: off, on or require, unless o is invalid.
 func (o TLSOptions) mode() string {
 	switch {
 	case o.Mode != "":
@@ -76,7 +75,6 @@ func (o TLSOptions) Load() (ClientTLS, error) {
 // Enabled reports whether clients can use TLS.
 func (t ClientTLS) Enabled() bool { return t.certs != nil }
 
-// config returns the TLS configuration for package nbd, or nil if TLS is off.
 func (t ClientTLS) config() *tls.Config {
 	if t.certs == nil {
 		return nil

@@ -209,9 +209,9 @@ type groupHealth struct {
 	// complete are the copies that acknowledge writes (L5). If the gateway has not reported, every
 	// fully built (hydrated) copy on a usable node is assumed to be complete.
 	complete copySet
-	// ready are the new copies, and those in a dropped zone, that are not complete, but would
-	// acknowledge writes within seconds: their nodes are usable, have room and have no backlog, and
-	// the gateway is not failing to reach them.
+	// ready are the copies that do not acknowledge writes yet, but would within seconds. Such a copy
+	// is new or in a zone dropped from the quorum. Its node is usable, has free space and no backlog,
+	// and the gateway is not failing to reach it.
 	ready copySet
 }
 
@@ -231,8 +231,8 @@ func (r *round) groupHealth(v *Volume, pg *metadata.PGConfig) groupHealth {
 		case s.Hydrated && (!o.reported || !copySet(lacking).has(i)):
 			o.complete |= 1 << i
 		case s.Hydrated && slices.Contains(pg.Sets[0], i):
-			// A fully built copy that lags in the current quorum set is not ready for writes. A new or
-			// dropped copy may be (next case), because the gateway's report may predate its catching up.
+			// A copy that receives writes and still lags is not ready. A new copy, or one in a dropped zone,
+			// may be (next case), because it may have caught up since the gateway's last report.
 		case !isFull(n) && !r.hasBacklog(s.Node) && !r.w.missedBy(v.Gateway, s.Node, r.now, r.w.times().Fresh):
 			o.ready |= 1 << i
 		}
@@ -245,7 +245,7 @@ func (o *groupHealth) canWrite(set copySet) bool {
 	return (set & (o.complete | o.ready)).count() >= o.quorum.Of(set.count()).Write
 }
 
-// blocks reports whether a change from one set to another stops writes that the old set alone would acknowledge.
+// blocks reports whether a membership change blocks writes: only the old set has a write quorum.
 func (o *groupHealth) blocks(old, next copySet) bool { return o.canWrite(old) && !o.canWrite(next) }
 
 func isFull(n *metadata.Node) bool { return n.Health.Fullness >= metadata.DiskFull }

@@ -20,7 +20,7 @@ const (
 	machinesPerFailure     = 20
 )
 
-// Reasons why nothing is done about a node.
+// Reasons, shown to the operator, why a node's copies are not being rebuilt or moved.
 const (
 	autoRepairOff = "automatic rebuilds are disabled: the setting repair-after is off"
 	repairPaused  = "repair is paused; to resume it, run: `sextant cluster pause repair --end`"
@@ -69,8 +69,8 @@ func (r *round) reviewNodes() {
 	}
 }
 
-// holdReason returns why a node is not declared lost yet, or else how long it will be until it is.
-// It applies to a node whose failure was isolated, not part of a wider outage.
+// holdReason returns what prevents a failed node from being declared lost, or else the time left
+// until it is. It applies to a node that failed alone, not as part of a wider outage.
 func (r *round) holdReason(n *metadata.Node, m *nodeHistory) (why string, left time.Duration) {
 	switch {
 	case r.rules.RepairAfter == 0:
@@ -89,13 +89,13 @@ func (r *round) holdReason(n *metadata.Node, m *nodeHistory) (why string, left t
 	return "", 0
 }
 
-// forever is the duration that correlatedFor returns while the other node is still unusable.
+// forever is correlatedFor's result while a node that failed at the same time is still down.
 const forever = 1<<63 - 1
 
-// correlatedFor returns how much longer the outage of node m counts as correlated with one of
-// another node (with), or 0 if they did not fail together. The correlation lasts for a while after
-// the other node has come back, because machines take different times to restart after a power
-// failure, and the slowest should not be declared lost for that.
+// correlatedFor returns how much longer two nodes count as having failed together, or 0 if they did
+// not. m is the history of the node being judged. The correlation lasts for a while after the other
+// node has come back, because machines take different times to restart after a power failure, and
+// the slowest should not be declared lost for that.
 func (r *round) correlatedFor(with, m *nodeHistory) (left time.Duration) {
 	near := r.w.times().Together
 	if with.unusable && (with.since-m.since).Abs() <= near {

@@ -56,7 +56,7 @@ func RegisterMetrics(m metrics.Registry, s *segmentd.Server) {
 	m.Counter("corrupt_on_arrival_total", "Write requests that failed their checksum on arrival.", func() float64 { return float64(n.CorruptOnArrival.Load()) })
 }
 
-// snapshotMetric is a series and the function that extracts its value from a snapshot.
+// snapshotMetric is a metric, and the function that reads its value from a struct of statistics.
 type snapshotMetric[T any] struct {
 	metrics.Series
 	value func(*T) float64

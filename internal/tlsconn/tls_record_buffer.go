@@ -47,15 +47,15 @@ type recordBuffer struct {
 	taken []byte // owned by the writing goroutine
 }
 
-// finishHandshake ends the handshake phase, and returns a Conn for c, which has run its handshake over i.
+// finishHandshake wraps c, which has completed its TLS handshake over this buffer, in a Conn.
 func (i *recordBuffer) finishHandshake(c *tls.Conn) *Conn {
 	i.slot.end()
 	i.handshaking = false
 	return &Conn{Conn: c, buffer: i}
 }
 
-// result returns the connection to use, given the connection c that package certs built on i: a *Conn
-// if c uses TLS, and otherwise the bare socket.
+// result returns the connection to use after the handshake that produced c: a *Conn if the
+// handshake negotiated TLS, and otherwise the bare socket.
 func (i *recordBuffer) result(c net.Conn) net.Conn {
 	if encrypted, ok := c.(*tls.Conn); ok {
 		return i.finishHandshake(encrypted)
@@ -72,8 +72,8 @@ func (i *recordBuffer) SyscallConn() (syscall.RawConn, error) {
 	return socket.SyscallConn()
 }
 
-// Read returns data from the current record only. Later records stay in the buffer, where
-// hasFullRecord and midRecord can account for them.
+// Read returns data from the current TLS record only. Later records stay in this buffer, so that it
+// can tell whether a whole record has arrived. Inside the tls.Conn they would be invisible.
 func (i *recordBuffer) Read(p []byte) (int, error) {
 	for i.from == i.to || i.left == 0 && i.to-i.from < headerBytes {
 		if err := i.fill(); err != nil {

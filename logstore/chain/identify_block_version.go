@@ -21,7 +21,7 @@ type Span struct {
 // RecordSpan identifies the version that the record at l wrote, committed or not.
 func RecordSpan(l block.LSN) Span { return Span{At: l} }
 
-// CommittedSpan identifies the version that is current at the committed LSN l.
+// CommittedSpan identifies the version of a block that is current at the committed LSN l.
 func CommittedSpan(l block.LSN) Span { return Span{Since: l, At: l} }
 
 // SettledSpan identifies a block version that is current from the LSN since up to the floor (the
@@ -32,14 +32,14 @@ func SettledSpan(since, floor block.LSN) Span { return Span{Since: since, At: ma
 type Match struct {
 	// At is the LSN at which to look the block up.
 	At block.LSN
-	// exact is set if the record at At may have been annulled (discarded by a later gateway). The
-	// block version that the lookup finds then matches only if its own LSN is At.
+	// exact is set if a later gateway may have discarded the record with the LSN Match.At. A block
+	// version then matches only if that very record wrote it, not an earlier one.
 	exact bool
 }
 
-// Accepts reports whether the block version that a lookup at m.At found is the requested one. since
-// is the LSN from which that version is known to be current. A lookup can find a version newer than
-// m.At, because below the oldest readable LSN the index keeps only the latest.
+// Accepts reports whether a local version of a block, known to be current from the LSN since, is
+// the one that a peer asked for. A lookup at the LSN m.At can find a newer version, because below
+// the oldest readable LSN the index keeps only the latest.
 func (m Match) Accepts(since block.LSN) bool {
 	switch {
 	case mutant.On(mutant.RepairByChecksumOnly):
@@ -50,9 +50,9 @@ func (m Match) Accepts(since block.LSN) bool {
 	return since <= m.At
 }
 
-// Match returns an LSN within s at which this copy can look up the block version that s identifies.
-// It reports false if there is none, because the copy lags or its log has forked. An SCL (highest
-// complete LSN) above s proves nothing, because it may be on a fork that was later discarded.
+// Match returns the LSN at which this copy can look up the block version that was current during
+// the LSN range s. It reports false if there is none, because the copy lags or its log has
+// diverged. Having records above s proves nothing: a later gateway may have discarded them.
 func (c *Chain[T]) Match(s Span) (Match, bool) {
 	committed := s.Since != 0
 	switch {
@@ -61,8 +61,8 @@ func (c *Chain[T]) Match(s Span) (Match, bool) {
 	case c.OnPath(s.At):
 		return Match{At: s.At}, true
 	case s.At < c.floor:
-		// The floor (oldest readable LSN) is committed, and the records of one epoch never fork. So a
-		// lower LSN in the floor's epoch cannot have been discarded by a later gateway.
+		// The floor (oldest readable LSN) is committed, and so is every lower LSN of its epoch. Only an
+		// uncommitted record of an earlier epoch may have been discarded, and needs an exact match.
 		return Match{At: s.At, exact: !committed && s.At.Epoch() != c.floor.Epoch()}, true
 	case !committed:
 		return Match{}, false

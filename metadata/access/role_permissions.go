@@ -193,8 +193,8 @@ const (
 )
 
 // GatewayID returns the id under which a process opens volumes: the name in its certificate, a
-// dash, and start. start identifies this run of the process, and must not contain a dash. A segment
-// daemon keeps the same id across restarts.
+// dash, and the argument start, which identifies this run of the process and must not contain a
+// dash. A segment daemon, which opens volumes to repair them, keeps the same id across restarts.
 func GatewayID(who certs.Name, start string) string {
 	if who.Role == certs.Segment {
 		id := "keeper-" + who.ID

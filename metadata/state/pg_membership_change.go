@@ -82,8 +82,8 @@ func (v *Volume) groupToChange(c *pb.GroupChange) (*group, error) {
 	return g, nil
 }
 
-// quotedGroup returns the group that a command refers to, and checks the epochs that the command
-// quotes. Error kinds: NotFound, Stale, NoSpace.
+// quotedGroup returns the group that a command refers to, and checks that the volume epoch and the
+// membership epoch in the command are current. Error kinds: NotFound, Stale, NoSpace.
 func (v *Volume) quotedGroup(c *pb.GroupChange) (*group, error) {
 	if e := block.VolumeEpoch(c.GetEpoch()); e != v.epoch {
 		return nil, block.Errorf(block.Stale, "volume %s is at epoch %d, but the change is for epoch %d: another gateway has opened it", v.name, v.epoch, e)
@@ -346,7 +346,6 @@ func (g *group) depart(set []uint8) {
 	g.segments, g.sets = stay, nil
 }
 
-// raiseMembership raises the membership epoch of the group, whose sets have changed.
 func (g *group) raiseMembership() {
 	g.membership++
 	g.volume.version++

@@ -111,7 +111,6 @@ func (d *Disk) zero(off block.Offset, n block.ByteCount, keep bool) {
 	})
 }
 
-// status appends the extents of a range.
 func (d *Disk) status(off block.Offset, n block.ByteCount, x []nbd.Extent) []nbd.Extent {
 	parts(off, n, func(q part) {
 		s := d.shard(q.index)

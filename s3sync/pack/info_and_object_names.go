@@ -113,9 +113,9 @@ func fromNano(n int64) time.Time {
 type Position struct {
 	Group block.PGIndex
 	LSN   block.LSN
-	// Whole, if it is above LSN, is the LSN that the backup must reach before it holds a consistent
-	// state of the group. That happens when some blocks were read directly from the volume, and so are
-	// newer than the rest.
+	// Whole is the LSN that the backup must reach before it holds a consistent state of the group. It
+	// exceeds the field LSN if some blocks were read from the live volume rather than from its log,
+	// and so are newer than the rest.
 	Whole block.LSN
 }
 
@@ -164,8 +164,8 @@ type Info struct {
 	firstPoint MomentNumber
 }
 
-// FirstMoment returns the number of the oldest restore point from which the pack may have data. The
-// pack's own list of restore points, Moments, need not include that point.
+// FirstMoment returns the number of the oldest restore point whose data the pack may hold. That may
+// be older than the first point that the pack lists in Info.Moments.
 func (i *Info) FirstMoment() MomentNumber { return i.firstPoint }
 
 func (n Name) toPB() *packpb.Name {
@@ -276,7 +276,8 @@ func decodeInfo(b []byte) (*Info, error) {
 	return i, err
 }
 
-// scanInfo decodes an Info whose restore points go to visit instead of Info.Moments.
+// scanInfo decodes a pack's metadata. It passes the restore points to visit instead of keeping
+// them.
 func scanInfo(b []byte, visit func(Moment)) (*Info, error) {
 	b, err := splitPoints(b, visit)
 	if err != nil {

@@ -20,8 +20,9 @@ func (s *session) takePoint() {
 	s.takePointLocked()
 }
 
-// takePointLocked is takePoint with s.mu held. It returns false if it could not collect new
-// records, because the session has not begun, is ending, or is at its memory limit.
+// takePointLocked takes a restore point if there are new writes; s.mu must be held. It returns
+// false if it cannot collect them: the upload session has not begun, is ending, or is out of
+// memory.
 func (s *session) takePointLocked() bool {
 	if s.mu.journal == nil || s.mu.last {
 		return false
@@ -39,8 +40,8 @@ func (s *session) takePointLocked() bool {
 	return true
 }
 
-// pointLocked creates a restore point at cut (an instant in the volume's log), if one is due. The
-// caller must have added the records up to cut to the journal.
+// pointLocked creates a restore point, if one is due, at the LSN and time in cut. The caller must
+// have added the writes up to that LSN to the journal, which buffers them for upload.
 func (s *session) pointLocked(cut volume.Cut, at time.Time) {
 	j := s.mu.journal
 	j.Below(s.originOf(cut.Origin)) // a point can become complete when copying from the origin ends
@@ -89,11 +90,11 @@ func (s *session) cut() (volume.Cut, time.Time) {
 	}
 }
 
-// takeAllLocked adds each group's committed records, up to LSN upTo, to the journal.
+// takeAllLocked buffers every group's committed writes, up to LSN upTo, for upload.
 func (s *session) takeAllLocked(upTo block.LSN) {
 	j := s.mu.journal
-	// Lacks reports whether a restored volume is still copying its data from the backup. Call it
-	// before listing the groups: the copy creates groups, so the list is complete only afterward.
+	// Ask whether the volume is still being restored from a backup before listing its groups. The
+	// restore creates groups, so the list is complete only if the restore had already finished.
 	lazy := s.tap.Lacks()
 	all := !s.mu.groupsKnown || len(j.Unready()) > 0 || len(s.mu.repairs.unread) > 0
 	s.tap.Groups(!all, func(i block.PGIndex, open bool, end block.LSN) {
@@ -101,8 +102,9 @@ func (s *session) takeAllLocked(upTo block.LSN) {
 		if s.mu.placed[i] = true; !open {
 			return
 		}
-		// end is where the group's log ended when the volume was opened. After an earlier session or a
-		// pause in the backup, the gateway no longer holds the records since then, so ask again.
+		// The upload normally starts at end, the group's last LSN when it was opened. If the backup has
+		// restarted or paused since, the gateway has dropped the later records, so start at the current
+		// LSN.
 		if state, _ := j.State(i); state == journal.Unopened && (!s.first || s.tap.Again()) {
 			if end = s.tap.Keep(i); end == 0 {
 				return
@@ -121,13 +123,14 @@ func (s *session) takeAllLocked(upTo block.LSN) {
 			s.clearLocked(i, lazy)
 		}
 	}
-	// Drop the repairs of groups that have no copies: no new restore point uses their blocks.
+	// Forget pending backup repairs of groups that have no copies: no new restore point uses their
+	// blocks.
 	maps.DeleteFunc(s.mu.repairs.unread, func(i block.PGIndex, _ []blocks) bool { return !s.mu.placed[i] })
 }
 
-// clearLocked overwrites, in the backup, the blocks of a group that has no copies in this cluster.
-// Otherwise blocks that another cluster uploaded would appear in new restore points (K39). lazy is
-// set if the volume is still copying data from the restore point that it was made from.
+// clearLocked overwrites, in the backup, a group that this cluster never wrote. Another cluster may
+// have uploaded blocks of it to the same backup, which would appear in new restore points (K39).
+// lazy means that the volume is still being restored, so the group may not be all zeroes.
 func (s *session) clearLocked(i block.PGIndex, lazy bool) {
 	switch {
 	case s.mu.catching[i]:
@@ -141,7 +144,6 @@ func (s *session) clearLocked(i block.PGIndex, lazy bool) {
 	}
 }
 
-// zeroes returns a change that zeroes a whole group.
 func (s *session) zeroes() []journal.Change {
 	return []journal.Change{{Count: block.Count(s.tap.Volume().Geometry.PGSize / block.Size), Kind: pack.Zero}}
 }
@@ -171,8 +173,8 @@ func (s *session) setCountedLocked(n block.ByteCount) {
 	s.mu.counted = n
 }
 
-// takeLocked adds a group's committed records, up to LSN upTo, to the journal. If the gateway has
-// already dropped some of them from memory, it starts catching up from the segments.
+// takeLocked buffers a group's committed writes, up to LSN upTo, for upload. If the gateway has
+// already dropped some of them from memory, it starts fetching them from the segments.
 func (s *session) takeLocked(i block.PGIndex, upTo block.LSN) {
 	j := s.mu.journal
 	for more := true; more; {
@@ -191,7 +193,7 @@ func (s *session) takeLocked(i block.PGIndex, upTo block.LSN) {
 	}
 }
 
-// addLocked adds records to the journal. They must directly follow the group's last record there.
+// addLocked buffers records for upload. They must directly follow the group's last buffered record.
 func (s *session) addLocked(i block.PGIndex, r volume.Records) {
 	if len(r.All) == 0 {
 		return
@@ -205,7 +207,6 @@ func (s *session) addLocked(i block.PGIndex, r volume.Records) {
 	s.mu.taken = append(s.mu.taken, r)
 }
 
-// changes converts records to the block changes that they make.
 func changes(records []wire.Record) []journal.Change {
 	all := make([]journal.Change, 0, len(records))
 	for i := range records {
@@ -250,15 +251,14 @@ func (s *session) requestPoint(token block.MomentToken) {
 	}
 }
 
-// pointRequested reports whether a request for a restore point is waiting for its answer.
 func (s *session) pointRequested() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.request.asked != 0
 }
 
-// noteStored reports whether the newly stored points include the requested restore point. If the
-// requested point is incomplete, noteStored returns false and arranges for another to be taken.
+// noteStored reports whether the restore points just uploaded include the requested one. If that
+// one cannot be restored because it lacks data, noteStored returns false and has another taken.
 func (x *pointRequest) noteStored(points []pack.Moment) bool {
 	for i := range points {
 		if m := &points[i]; x.asked != 0 && m.Number == x.point {

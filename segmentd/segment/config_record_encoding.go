@@ -25,9 +25,9 @@ type Meta struct {
 	PG      block.PGIndex
 	Member  block.MembershipEpoch
 	Born    block.VolumeEpoch
-	// Doubtful marks a stale segment, which may have forgotten records that it acknowledged and
-	// epochs that it promised. That applies to a segment in a directory that was rolled back (D3),
-	// and to a segment that was re-created in such a directory or on a log that had lost a part.
+	// Doubtful marks a stale segment, which may have forgotten records that it acknowledged and epochs
+	// that it promised. That happens if the data directory is restored from an older copy (D3). A
+	// segment is also stale if it was re-created in such a directory, or in a damaged log.
 	Doubtful bool
 	Card     Card
 }

@@ -84,9 +84,9 @@ func (m *Machine) AbandonPlacement() bool {
 	return true
 }
 
-// SettleFor relaxes the conditions for opening the group, after an operator has waived them.
-// Recovery then needs to find the log only up to lsn (D14), and to fence every copy only against
-// gateways of epochs up to givenUp (R30). It takes effect at the next step.
+// SettleFor lets the group open after an operator has accepted the loss of data or copies. The
+// recovered log then only has to reach lsn (D14). The rule that every copy must be fenced then
+// covers only gateways with epochs up to givenUp (R30). It takes effect at the next Step.
 func (m *Machine) SettleFor(lsn block.LSN, givenUp block.VolumeEpoch) {
 	m.cfg.Reached, m.cfg.GivenUp = min(m.cfg.Reached, lsn), min(m.cfg.GivenUp, givenUp)
 }
@@ -146,9 +146,9 @@ func (m *Machine) opened(now Time) {
 	m.collect(now)
 }
 
-// waitForFormerWriters sets how long writes must wait for the read leases of former gateways to
-// expire (R14). Fencing every copy usually avoids the wait, but does not stop a gateway that thinks
-// that the group was never written, or that reads from a removed copy (protocol §2.4).
+// waitForFormerWriters sets how long writes must wait for former gateways' read leases to expire
+// (R14). Fencing every copy usually avoids the wait. It cannot stop a gateway that contacts none of
+// them: one that serves the group as never written, or reads a removed copy (protocol §2.4).
 func (m *Machine) waitForFormerWriters(now Time) {
 	m.strictWaitUntil = m.cfg.EmptyUntil
 	if m.recoveryPoint == 0 {
@@ -187,8 +187,8 @@ func (m *Machine) formerLeasesExpired(now Time) bool {
 	return true
 }
 
-// answer lists the committed records in (from, to] in Effects.Done, or in Effects.Late if they had
-// already timed out.
+// answer reports the records with LSNs in (from, to] to the caller as committed: in Effects.Done,
+// or in Effects.Late if their writes had already timed out.
 func (m *Machine) answer(from, to block.LSN) {
 	for k := m.ring.firstAfter(from); k < m.ring.len(); k++ {
 		r := m.ring.at(k)

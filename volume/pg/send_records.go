@@ -9,19 +9,19 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// send adds a message to the effects and fills in its Progress. Each message gets a stamp, its send
-// time, which replies echo. Stamps strictly increase, so that the stamp in a reply identifies the
-// messages that the reply covers. Messages sent at the same instant get stamps one nanosecond
-// apart, which may run slightly ahead of the clock.
+// send queues a message for the caller to send, and fills in the group's current LSNs. Each message
+// gets a stamp, its send time, which replies echo. Stamps strictly increase, so that the stamp in a
+// reply identifies the messages that the reply covers. Messages sent at the same instant get stamps
+// one nanosecond apart, which may run slightly ahead of the clock.
 func (m *Machine) send(now Time, s Send) {
 	m.stamp = max(now, m.stamp+1)
 	s.Progress = wire.Progress{Floor: m.Floor(), Committed: m.committed, Stamp: wire.Stamp(m.stamp)}
 	mb := &m.members[s.Member]
 	mb.lastSent = now
 	if s.Kind == SendJoin {
-		// A JOIN omits the committed LSN. That LSN may rest on acknowledgements for records that this
-		// member has since lost, so the member must not use it to decide that it has caught up (see
-		// segment.Core.Complete).
+		// A JOIN, which fences a member, omits the committed LSN. That LSN may depend on acknowledgements
+		// of records that this member has since lost, so the member must not use it to decide that it has
+		// caught up (see segment.Core.Complete).
 		s.Progress.Floor, s.Progress.Committed = 0, 0
 		mb.joinStamp = m.stamp
 	}
@@ -56,9 +56,9 @@ func (m *Machine) resync(now Time, i quorum.Member, a *wire.Ack, joined bool) {
 		return
 	}
 	k, links := m.ring.linksTo(mb.scl, m.tail)
-	// This member's log may extend past the recovery point, with a former gateway's discarded records.
-	// It may still contain the recovery point itself, so try sending it our first record, EPOCH_OPEN.
-	// If it does not, the member reports a gap and then catches up from a peer.
+	// This member may have a former gateway's uncommitted records beyond the LSN from which we
+	// continue the log. If it also has that LSN, our first record (EPOCH_OPEN) can follow it, so try
+	// sending that. Otherwise the member reports a gap, and then catches up from a peer.
 	mayLink := joined && !a.Gap && mb.scl > m.recoveryPoint && mb.scl.Epoch() < m.cfg.Epoch &&
 		m.ring.len() > 0 && m.ring.at(0).LSN == m.openLSN
 	switch {
@@ -138,11 +138,12 @@ func (m *Machine) stream(now Time, i quorum.Member) {
 	}
 }
 
-// streamUpTo sends member i its unsent records, up to SendWindow unacknowledged bytes (B6), until it
-// has sent allowance bytes (L1). EPOCH_OPEN is exempt from the allowance. It returns the bytes sent.
+// streamUpTo sends member i its unsent records until SendWindow bytes are unacknowledged (B6), or
+// this call has sent allowance bytes (L1), a limit that EPOCH_OPEN ignores. It returns the bytes
+// sent.
 //
-// If the member's next record is no longer in memory, the member becomes lagging. This applies even if
-// the ring is empty. Otherwise the gap would go unnoticed until the next write.
+// If the member's next record is no longer in memory, the member must catch up from a peer. That is
+// checked even if no records are in memory, or the gap would go unnoticed until the next write.
 func (m *Machine) streamUpTo(now Time, i quorum.Member, allowance block.ByteCount) (sent block.ByteCount) {
 	mb := &m.members[i]
 	k := m.ring.firstAfter(mb.sent)
@@ -200,7 +201,7 @@ func (m *Machine) window(mb *member) block.ByteCount {
 }
 
 // Links describes the connections to a group's members, which the group shares with other groups.
-// The machine calls its methods during steps and from Machine.Member.
+// The group's state machine calls its methods from Step and Member.
 type Links interface {
 	// Room returns how many bytes of records member i may be sent now, without queueing for its
 	// turn on the shared connection (L1).
@@ -277,8 +278,9 @@ type commitSample struct {
 
 const sampleInterval = CompleteWithin / 10
 
-// note samples the highest committed LSN. awake is when the gateway last resumed from a pause. It
-// drops samples from before then: acks may have waited unread, and members would wrongly look late.
+// note samples the highest committed LSN. It drops the samples from before awake, when the gateway
+// process last resumed from a pause: acks may have waited unread, so members would wrongly look
+// late.
 func (h *commitHistory) note(now, awake Time, committed block.LSN) {
 	old := 0
 	for _, sample := range h.recent {

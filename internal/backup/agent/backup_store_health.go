@@ -172,8 +172,9 @@ func (a *Agent) monitorLoop(ctx context.Context) {
 	}
 }
 
-// inspectStore returns why backups cannot be stored, and the volumes affected. If the store works
-// but the cluster is too old for backup records, it returns the volumes that have no backup yet.
+// inspectStore returns the volumes that this gateway cannot back up, and why. If the backup store
+// works but the cluster version is too old to track backups, it returns the volumes that have no
+// backup yet.
 func (a *Agent) inspectStore(ctx context.Context, p upload.Plan) (names []string, trouble error) {
 	detached, suspect := a.health.round()
 	names, all, trouble := failingVolumes(a.archive.Status(), p.Spare, a.clock.Now())

@@ -33,9 +33,9 @@ type mountCheck struct {
 	createAt string             // the address at which this gateway must create the cluster's directory, or empty
 }
 
-// check rejects a backup directory that lacks the cluster's backup, as an unmounted one would,
-// unless this gateway is the first to back up there. committed is the address that the metadata
-// service has on record for the backup. A command that only reads may use any other directory.
+// check rejects a directory that lacks the cluster's backup, since it is probably not mounted,
+// unless this gateway is starting the backup there. committed is the backup's address according to
+// the metadata service. A read-only command is checked only if it uses that address.
 func (b *mountCheck) check(ctx context.Context, address, committed string) error {
 	at, err := objstore.ParseAddress(address)
 	if err != nil || at.Folder == "" || at.Spare || b.gateway == "" && committed != address {

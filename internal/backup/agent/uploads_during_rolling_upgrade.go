@@ -38,7 +38,8 @@ type legacyUpload struct {
 	epoch block.VolumeEpoch // 0 if it did not finish
 }
 
-// legacyLoop runs until the cluster has records. It has no work after that, because the cluster version never decreases.
+// legacyLoop runs backups until an upgrade lets the metadata service schedule them. It then ends,
+// because the cluster version never decreases.
 func (a *Agent) legacyLoop(ctx context.Context, volumes Volumes) {
 	l := legacy{uploading: map[block.VolumeID]bool{}, uploaded: make(chan legacyUpload, maxUploads)}
 	lists := catalog.Legacy{Volume: a.cfg.Metadata.Volume, Clock: a.clock}

@@ -101,13 +101,13 @@ func (w writer) volume(ctx context.Context, x *record.Changed) error {
 	if err != nil {
 		return err
 	}
-	// This volume has no backup to restore, so describe it only if the store has objects of it.
+	// Skip a volume that has nothing to restore, unless the store already has objects for it.
 	if r.Excluded || r.Erased || x.Record.State == record.Purged && (r.Empty || r.Size == 0) {
 		if found, err := objstore.First(ctx, w.store, pack.Root(at.Cluster, at.ID), "", 1); len(found) == 0 {
 			return err
 		}
 	}
-	// Write the record first, so that readers can tell if the access list then fails to be written.
+	// Write the record first. It has the access list's number, so readers can detect a missing list.
 	key, err := records(at).put(ctx, r.Revision, r)
 	if err != nil || r.Erased {
 		return err
@@ -293,7 +293,7 @@ func PutKeys(ctx context.Context, at view.Volume, k *metadata.Keys) error {
 const (
 	// legacyRepublishInterval is how often all access lists and keys are rewritten, in case of loss.
 	legacyRepublishInterval = 24 * time.Hour
-	// legacyBudget is the time after which a call of Legacy.Publish starts on no further volume.
+	// legacyBudget limits one call of Legacy.Publish; the remaining volumes wait for the next call.
 	legacyBudget = 10 * time.Second
 )
 
@@ -311,9 +311,9 @@ type Legacy struct {
 	keys   map[block.VolumeID]metadata.KeysRevision
 }
 
-// Publish stores what has changed since the last call. Work that does not fit in legacyBudget waits
-// for the next call. It stores nothing for a volume without packs, and so nothing in a directory
-// that is not mounted (K25).
+// Publish writes the access lists and keys that changed since the last call to the backup store,
+// for at most legacyBudget; the rest waits for the next call. It skips volumes that have no packs
+// in the store, so it never writes to a directory that is not mounted (K25).
 func (l *Legacy) Publish(ctx context.Context, s objstore.Store, cluster block.ClusterID, all []metadata.Volume) error {
 	began := l.Clock.Now()
 	if l.store != s.String() || began.Sub(l.since) > legacyRepublishInterval {

@@ -30,8 +30,8 @@ type Summary struct {
 	Deleted  bool            `json:"deleted,omitempty"`
 	// Excluded is set for a volume with --backup off.
 	Excluded bool `json:"excluded,omitempty"`
-	// Empty is set if the volume has no allocated storage and is not reading from a restore point, so
-	// that its backup needs no packs.
+	// Empty is set if the volume was never written and reads no blocks from another volume's backup
+	// (as a clone does). Its own backup then needs no packs.
 	Empty bool `json:"empty,omitempty"`
 }
 
@@ -57,8 +57,8 @@ type Record struct {
 	Bandwidth   block.ByteCount `json:"bandwidth,omitempty"`
 	Origin      *Origin         `json:"origin,omitempty"`
 
-	// Access and Keys are the numbers of the newest objects in access/ and keys/, so that a reader
-	// notices if those objects are lost. They are 0 if the volume has none.
+	// Access and Keys are the revisions of the volume's access list and encryption keys, or 0 if it
+	// has none. Both are stored as separate objects, and a reader can thus tell if the newest is lost.
 	Access metadata.AccessNumber `json:"access,omitempty"`
 	Keys   metadata.KeysRevision `json:"keys,omitempty"`
 

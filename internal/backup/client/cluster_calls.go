@@ -10,7 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// foundPerCall bounds the volume ids that Found sends in one Raft command.
+// foundPerCall limits the volume ids per Raft command when Client.Found reports a store's volumes.
 const foundPerCall = 4096
 
 func (c *Client) changeCluster(ctx context.Context, g record.Generation, op *pb.Op) (*pb.ChangeReply, record.Cluster, error) {
@@ -18,19 +18,19 @@ func (c *Client) changeCluster(ctx context.Context, g record.Generation, op *pb.
 	return reply, record.ClusterFromPB(reply.GetCluster()), err
 }
 
-// DrawToken returns the next ownership token to write to the backup store (K30). seen lists the
-// store's newest tokens; an unknown one reveals that another cluster uses the store. Any gateway or
-// command may call it when Cluster.Fresh is false. If no token is to be written, the result is zero
-// and Cluster.Ownership says why. In a conflict, a cluster that has confirmed a token since it
-// started still gets tokens, so that the other cluster notices the conflict too.
+// DrawToken returns the next ownership token: a randomly named object to write to the backup store
+// (K30). seen lists the store's newest tokens; an unknown one reveals that another cluster uses the
+// store. Any gateway or command may call it when ownership was not confirmed recently. If no token
+// is to be written, the result is zero and Cluster.Ownership says why. In a conflict, a cluster
+// that has confirmed a token since it started still gets tokens, so that the other notices too.
 func (c *Client) DrawToken(ctx context.Context, g record.Generation, seen []record.Token) (record.Token, record.Cluster, error) {
 	reply, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Draw{Draw: &pb.Draw{Seen: sliceutil.Map(seen, record.Token.PB)}}})
 	return record.TokenFromPB(reply.GetToken()), cluster, err
 }
 
-// ConfirmToken reports seen, the ownership tokens listed in the store after t was written. If the
-// store is too full for t, pass a zero t and a new listing. Error kinds: Stale, Behind (t not
-// seen).
+// ConfirmToken completes a check that no other cluster uses the backup store. The caller has
+// written the ownership token t there, and then listed the tokens in seen. If the store is too full
+// for t, pass a zero t and a new listing. Error kinds: Stale, Behind (t is not in seen).
 func (c *Client) ConfirmToken(ctx context.Context, g record.Generation, t record.Token, seen []record.Token) (record.Cluster, error) {
 	_, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Confirm{Confirm: &pb.Confirm{Token: t.PB(), Seen: sliceutil.Map(seen, record.Token.PB)}}})
 	return cluster, err
@@ -57,8 +57,9 @@ func (c *Client) Claim(ctx context.Context, seen record.Cluster, claim record.Cl
 	return record.ClusterFromPB(reply.GetCluster()), err
 }
 
-// Found reports which of this cluster's volumes have objects in the backup store. The cluster
-// records each unknown one as a permanently deleted volume whose backup is due for a check.
+// Found tells the metadata service which volumes have objects in the backup store. The service
+// takes a volume that it does not know for permanently deleted, and schedules a check of its
+// backup.
 func (c *Client) Found(ctx context.Context, g record.Generation, volumes []block.VolumeID) error {
 	for more := true; more; {
 		n := min(len(volumes), foundPerCall)

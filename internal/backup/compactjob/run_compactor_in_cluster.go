@@ -30,13 +30,14 @@ type Records interface {
 	Compacted(ctx context.Context, seen record.Record, done record.Compacted) error
 }
 
-// Authority implements expiry.Authority with a backup record. It is not safe for concurrent use.
+// Authority tells a compactor what it may expire from a volume's backup, by asking the metadata
+// service. It implements expiry.Authority, and is not safe for concurrent use.
 type Authority struct {
 	Records Records
-	// Gate confirms that the cluster owns the store (K30). For SpareKeep, see Env.SpareKeep.
+	// Gate confirms that no other cluster uses the backup store (K30). SpareKeep is as in Env.
 	Gate      func(context.Context, objstore.Store) (record.Cluster, error)
 	SpareKeep func() retention.Policy
-	// Report records damage, as historycheck.Report does. It may be nil.
+	// Report tells the metadata service of damaged objects in the backup store. It may be nil.
 	Report func(context.Context, objstore.Store, []view.Fault) error
 	Store  objstore.Store
 
@@ -50,8 +51,8 @@ type Authority struct {
 	cluster record.Cluster
 }
 
-// Terms implements expiry.Authority. Unlike Confirm it writes no ownership token to the store, so
-// that scanning a backup for expired data writes nothing.
+// Terms returns the retention rules for the volume's backup. Unlike Confirm, it does not test
+// ownership by writing to the backup store, so a scan for expired data writes nothing.
 func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 	r, c, err := a.Records.Record(ctx, a.Volume)
 	if err != nil {
@@ -124,7 +125,8 @@ type Env struct {
 	Confirm func(context.Context, objstore.Store) (record.Cluster, error)
 	Store   objstore.Store
 	Bulk    *packread.Reader // may be nil
-	// Waits bounds the data that may await compaction, for small stores. The default is 1 GiB.
+	// Waits limits the uploaded data that may await compaction: 1 GiB by default, less in small
+	// stores.
 	Waits block.ByteCount
 	// SpareKeep returns the retention for a store that may use only spare disk space. That retention
 	// shrinks as the store fills. If SpareKeep is nil, the cluster's retention applies.

@@ -65,8 +65,8 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 	return x, x.highestEpoch(ctx)
 }
 
-// comparePublished requests another publication if the store has lost any of the volume's published
-// metadata: its record, snapshots, keys or access list (K34).
+// comparePublished checks the store's copy of the volume's metadata: its settings, snapshots, keys
+// and access list. If any is lost, it asks for the metadata to be written again (K34).
 func (x *inspection) comparePublished(ctx context.Context) error {
 	r := &x.record
 	if r.Published < r.Revision || r.State == record.Purged {
@@ -106,8 +106,8 @@ func (x *inspection) comparePublished(ctx context.Context) error {
 	return nil
 }
 
-// history compares the log packs and the compacted runs with the record. It returns nil if the
-// store has no history.
+// history opens the volume's restore points in the backup store, and compares their packs with what
+// the metadata service has recorded. It returns nil if the store has none.
 func (x *inspection) history(ctx context.Context) (h *view.History, err error) {
 	if x.state, err = x.at.Find(ctx, x.reader); err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func (x *inspection) key(n pack.Name, f pack.Folder) objstore.Key {
 	return n.Key(x.at.Cluster, x.at.ID, f)
 }
 
-// compareRuns checks that every pack that the manifest names is listed with its size.
+// compareRuns checks that each compacted pack in the manifest is in the store, with the right size.
 func (x *inspection) compareRuns(ctx context.Context) error {
 	m := x.state.Manifest
 	if m == nil {
@@ -180,8 +180,8 @@ func (x *inspection) compareRuns(ctx context.Context) error {
 	return nil
 }
 
-// ours reports whether this cluster's backup may end with pack n. It also notes the first pack that
-// another cluster wrote.
+// ours reports whether this cluster may continue the volume's backup from pack n, which it may not
+// if another cluster wrote n. The first such foreign pack is saved in x.foreign.
 func (x *inspection) ours(n pack.Name) bool {
 	verdict := x.record.Judge(client.PackOf(n))
 	if (verdict == record.Foreign || verdict == record.Disowned) && x.foreign == (record.Pack{}) {
@@ -190,8 +190,8 @@ func (x *inspection) ours(n pack.Name) bool {
 	return verdict == record.Behind || verdict == record.Followable
 }
 
-// findEnd finds the last readable pack that this cluster may continue from (K31), and the newest
-// complete restore point up to it.
+// findEnd finds where the volume's backup ends: the last readable pack after which this cluster may
+// upload more (K31), and the newest complete restore point up to that pack.
 func (x *inspection) findEnd(ctx context.Context, h *view.History) error {
 	end, last := &x.found.End, x.found.Highest
 	if m := x.state.Manifest; m != nil && x.ours(m.Log) {
@@ -232,8 +232,8 @@ func (x *inspection) findEnd(ctx context.Context, h *view.History) error {
 	})
 }
 
-// compareHead notes a fault if the history ends before the head, the last pack that the cluster has
-// committed as stored.
+// compareHead records damage if the volume's packs in the backup store end before the head: the
+// last pack that the metadata service knows was uploaded.
 func (x *inspection) compareHead(ctx context.Context) error {
 	head, end := x.record.Head, x.found.End
 	if end.Pack == head.Pack && end.Digest != head.Digest && end.Digest != 0 && head.Digest != 0 {
@@ -260,7 +260,8 @@ func (x *inspection) compareHead(ctx context.Context) error {
 	return nil
 }
 
-// snapshots reads the snapshots in the store. It rewrites damaged ones that the record knows.
+// snapshots reads the volume's snapshot objects from the backup store. It rewrites a corrupt one
+// from the metadata service's copy, if there is one.
 func (x *inspection) snapshots(ctx context.Context) error {
 	names, err := x.at.Names(ctx)
 	if damaged(err) && x.record.Deletion == record.NotDeleting {
@@ -284,7 +285,7 @@ func (x *inspection) snapshots(ctx context.Context) error {
 	return nil
 }
 
-// damaged reports whether joined errors show damage, and no failure of the store.
+// damaged reports whether the joined errors in err show corrupt data, and no failure of the store.
 func damaged(err error) bool {
 	return errors.Is(err, block.Corrupt) && !errors.Is(err, block.Unavailable) && !errors.Is(err, block.Invalid)
 }
@@ -302,7 +303,7 @@ func (x *inspection) resolvePins(ctx context.Context, h *view.History) error {
 	return err
 }
 
-// findGone lists the damaged objects that the cluster may forget, as no restore point needs them.
+// findGone lists the objects recorded as damaged that no restore point needs any longer.
 func (x *inspection) findGone() {
 	for _, d := range x.record.Damage {
 		if k := objstore.Key(d.Object); (d.Repaired || x.record.State == record.Purged) && k != "" && !x.needed[k] && !x.cutOff[k] {
@@ -311,7 +312,8 @@ func (x *inspection) findGone() {
 	}
 }
 
-// highestEpoch finds the highest epoch in any object's name, whether the history reaches it or not.
+// highestEpoch finds the highest epoch among the volume's log packs and manifests, even unused
+// ones.
 func (x *inspection) highestEpoch(ctx context.Context) error {
 	for _, f := range []pack.Folder{pack.Log, pack.Manifests} {
 		for o, err := range objstore.All(ctx, x.at.Store, pack.Root(x.at.Cluster, x.at.ID)+string(f)+"/", "") {

@@ -12,11 +12,13 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// journalSize is how many record changes are remembered. A Scheduler that misses more rescans all.
+// journalSize is how many changes to backup records the ledger remembers. A Scheduler that falls
+// further behind rescans all records.
 const journalSize = 8192
 
-// anyEpoch, as the value of Record.Legacy, accepts packs of any epoch as this cluster's own, until
-// the backup has been checked against the store.
+// anyEpoch is a value for Record.Legacy, the last epoch in which an older release wrote packs. It
+// accepts packs of any epoch as this cluster's, until the backup has been checked against the
+// store.
 const anyEpoch = block.MaxVolumeEpoch
 
 // Settings are the cluster's settings that concern the ledger.
@@ -48,8 +50,8 @@ type Ledger struct {
 // entry is a volume's backup record, with the volume's metadata.
 type entry struct {
 	record.Record // without Generation and Cloned, which view fills in
-	// volume has the fields of the volume's metadata that the ledger needs (see describe). It is nil
-	// once the purge of the volume has been published to the store.
+	// volume has the fields of the volume's metadata that the ledger needs. It becomes nil once the
+	// volume is permanently deleted and that fact has been written to the backup store.
 	volume *metadata.Volume
 	// saved caches a purged volume's encoded record between calls of Save, because there may be
 	// very many purged volumes and no command is applied during a Save. reindex clears it.
@@ -84,7 +86,7 @@ type indexes struct {
 	changes int              // all changes so far; the journal has the last ones
 }
 
-// New returns the ledger of a cluster that has just reached record.Level.
+// New returns an empty ledger, for a cluster that has just reached the version that keeps one.
 func New(cluster block.ClusterID, s Settings, now time.Time) *Ledger {
 	l := empty(cluster, s)
 	l.now, l.generation, l.generationAt = now, 1, now
@@ -123,8 +125,8 @@ func (l *Ledger) reindex(e *entry) {
 
 func isLost(s record.Snapshot) bool { return s.Lost }
 
-// changedSince returns the records that have changed since l.changes was n. It reports false if the
-// journal no longer has them all.
+// changedSince returns the volumes whose backup records have changed since the counter l.changes
+// was n. It reports false if the ledger no longer remembers that far back.
 func (l *Ledger) changedSince(n int) ([]block.VolumeID, bool) {
 	behind := l.changes - n
 	if behind > len(l.journal) {
@@ -147,7 +149,6 @@ func (l *Ledger) find(id block.VolumeID) (*entry, error) {
 	return nil, block.Errorf(block.NotFound, "the cluster has no record of a backup of volume %s", id)
 }
 
-// label names the volume in messages.
 func (e *entry) label() string {
 	if e.State == record.Live {
 		return e.Name
@@ -253,8 +254,8 @@ func (l *Ledger) Configure(s Settings, explicit, restart bool) {
 	}
 }
 
-// nextGeneration discards what is known about the store (K33). Every backup must then be checked
-// again, every existing volume published again, and every session restarted.
+// nextGeneration discards what is known about the backup store (K33). Every backup must then be
+// checked again, every existing volume's metadata written there again, and every upload restarted.
 func (l *Ledger) nextGeneration() {
 	l.generation++
 	l.generationAt, l.confirmed = l.now, record.Token{}
@@ -268,9 +269,9 @@ func (l *Ledger) nextGeneration() {
 	}
 }
 
-// Restart is called when one metadata member is forced to continue alone. The others' last commands
-// may be lost, so all backups are checked again, and the catalog revision jumps above any that they
-// may have written to the store.
+// Restart is called when one metadata member is forced to continue without a Raft quorum. The last
+// commands may be lost, so all backups are checked again. The revision of the catalog (volume list)
+// jumps above any that the lost members may have written to the backup store.
 func (l *Ledger) Restart() {
 	l.revision += claimMargin
 	l.nextGeneration()

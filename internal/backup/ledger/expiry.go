@@ -14,8 +14,8 @@ import (
 const (
 	// maxCounted bounds how far one Raft command advances the retention date, to prevent overflow.
 	maxCounted = 10 * 365 * 24 * time.Hour
-	// revisitDays is the longest time between compactions of an existing volume's backup. Without
-	// it, a retention that was changed during a compaction might never be applied.
+	// revisitDays is the longest time between compactions of an existing volume's backup. Without this
+	// limit, a retention setting that changed during a compaction might never take effect.
 	revisitDays = 30
 )
 
@@ -54,8 +54,8 @@ func (l *Ledger) compactBy(e *entry, date time.Time) {
 	}
 }
 
-// checkPinsKnown fails while a snapshot or clone of the backup may be unknown to the ledger. Nothing
-// may expire until then (K37).
+// checkPinsKnown fails while the backup store may hold snapshots or clones of this volume that the
+// ledger has not learned of. They would need old restore points, so none may expire yet (K37).
 func (l *Ledger) checkPinsKnown(e *entry) error {
 	if !l.adopted() && !mutant.On(mutant.ExpireBeforePinsRebuilt) {
 		return block.Errorf(block.Behind, "no restore point expires until gateways have checked every backup in the store; try again later")
@@ -98,7 +98,8 @@ func (l *Ledger) mayChangeHistory(e *entry) error {
 	return l.checkOwned()
 }
 
-// checkEpoch fails with Fenced unless the compactor with this epoch is still the current one.
+// checkEpoch fails with Fenced if the compactor with this epoch has lost the backup to another
+// process.
 func (e *entry) checkEpoch(epoch block.VolumeEpoch) error {
 	if epoch != e.Epoch || epoch < e.Opened || e.Compactor == 0 && !e.running() {
 		return block.Errorf(block.Fenced, "the process with epoch %d was fenced, and may no longer compact the backup of volume %s", epoch, e.label())
@@ -106,8 +107,9 @@ func (e *entry) checkEpoch(epoch block.VolumeEpoch) error {
 	return nil
 }
 
-// MayRaiseFloor fails unless the compactor with this epoch may drop the unpinned restore points up
-// to upTo. changes reports whether that raises the record's Floor, and so needs a Raft command.
+// MayRaiseFloor fails unless the compactor with this epoch may expire the restore points up to
+// number upTo, except those of snapshots and clones. changes is true if upTo exceeds the limit
+// committed so far (Record.Floor), so that a Raft command is needed.
 func (l *Ledger) MayRaiseFloor(g record.Generation, id block.VolumeID, epoch block.VolumeEpoch, upTo block.MomentNumber) (changes bool, err error) {
 	e, err := l.find(id)
 	if err != nil || g != l.generation {

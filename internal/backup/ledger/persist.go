@@ -68,7 +68,7 @@ type Loader struct {
 	Ledger *Ledger
 }
 
-// Load takes the next record. Error kind: Corrupt.
+// Load decodes the next item that Ledger.Save wrote to a Raft snapshot. Error kind: Corrupt.
 func (in *Loader) Load(encoded []byte) error {
 	s := &pb.Saved{}
 	if err := proto.Unmarshal(encoded, s); err != nil {

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// batchSize is how many objects are removed each time the cluster has confirmed the deletion.
+	// batchSize is how many objects are removed between checks that the deletion is still in force.
 	batchSize         = 1000
 	deleteConcurrency = 16
 )
@@ -36,10 +36,10 @@ type Env struct {
 // errFinished means that another process has finished the deletion.
 var errFinished = errors.New("the deletion has finished")
 
-// Backup commits the deletion of a volume's backup, publishes it, removes the objects, and drops the
-// record. With record.Automatic it only continues a deletion that was committed before. It returns
-// how many objects it removed. Error kinds: those of [client.Client.BeginDelete],
-// [storeowner.Gate.Confirm] and the store.
+// Backup deletes a volume's backup. It commits the deletion through Raft, notes it in the store,
+// removes the objects, and drops the backup record. If why is record.Automatic, it only resumes a
+// deletion that is already committed. It returns how many objects it removed. Error kinds: those of
+// [client.Client.BeginDelete], [storeowner.Gate.Confirm] and the store.
 func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion) (int, error) {
 	c, err := env.Gate.Confirm(ctx, env.Store)
 	if err != nil {
@@ -85,7 +85,7 @@ func (env Env) begin(ctx context.Context, g record.Generation, id block.VolumeID
 	return env.Records.BeginDelete(ctx, g, id, why)
 }
 
-// unlessFinished replaces a refusal with errFinished if the backup is no longer being deleted.
+// unlessFinished returns refusal, or errFinished if another process has finished the deletion.
 func unlessFinished(ctx context.Context, env Env, id block.VolumeID, refusal error) error {
 	if refusal == nil || errors.Is(refusal, block.Stale) {
 		return refusal
@@ -97,15 +97,15 @@ func unlessFinished(ctx context.Context, env Env, id block.VolumeID, refusal err
 	return refusal
 }
 
-// Objects removes a backup that has no record: another cluster's, or any backup while the cluster
-// version is below record.Level.
+// Objects deletes a backup that the metadata service does not track: another cluster's, or any
+// backup while the cluster version is too old for backup records (record.Level).
 func Objects(ctx context.Context, at view.Volume) (int, error) {
 	return remove(ctx, at, func() error { return nil })
 }
 
-// remove deletes all objects of a volume. It calls confirm after the listing and before each batch,
-// so it never deletes an object of a new backup that began after another process finished this
-// deletion.
+// remove deletes all of a volume's objects from the backup store. Another process may finish the
+// deletion first, and a new backup of the volume may then begin. To spare its objects, remove calls
+// confirm after the listing and before each batch.
 func remove(ctx context.Context, at view.Volume, confirm func() error) (removed int, err error) {
 	root := pack.Root(at.Cluster, at.ID)
 	var stages [lastStage + 1][]objstore.Key

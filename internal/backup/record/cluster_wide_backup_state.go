@@ -46,8 +46,8 @@ const (
 // of each week.
 type Retention struct{ All, Days, Weeks time.Duration }
 
-// SpareKeep is the longest that a spare store (see Cluster.Spare) keeps restore points. It keeps no
-// daily or weekly ones.
+// SpareKeep is the longest that restore points are kept in a backup store that may use only spare
+// disk space (Cluster.Spare). Such a store keeps no daily or weekly points.
 const SpareKeep = time.Hour
 
 // Longest returns the longest of the three retention periods.
@@ -73,16 +73,16 @@ type Cluster struct {
 	// Fresh means that ownership of the store was confirmed recently enough for sessions and
 	// deletions to begin without writing another token.
 	Fresh bool
-	// Adopted means that, in this Generation, the volumes in the backup store were listed and each
-	// volume's Record was checked against the store. No backup data expires before that.
+	// Adopted means that the backup store has been listed, and every volume's backup in it checked,
+	// since the store last changed (see Generation). No backup data expires before that.
 	Adopted bool
 	// Revision numbers the last change to the backup metadata, including upload progress. Published is
 	// the revision of the last catalog (list of volumes) that was written to the backup store.
 	Revision, Published Revision
 }
 
-// Day returns the length of the backup's one-day waits, such as that before expired objects are
-// deleted. They are shorter for a store that may use only spare disk space.
+// Day returns the backup's grace period, such as the delay before expired objects are deleted. It
+// is one day, or ten minutes for a store that may use only spare disk space.
 func (c *Cluster) Day() time.Duration {
 	if c.Spare {
 		return 10 * time.Minute
@@ -119,9 +119,9 @@ type Entry struct {
 // Changed is a volume whose latest metadata has yet to be written to the backup store.
 type Changed struct {
 	Record Record
-	// Volume has the settings and the wrapped keys. Volume.PGs is 1 if the volume has any group. A
-	// permanently deleted volume has its last settings. If those are already in the backup store, and
-	// only Record.Snapshots or Record.Deletion have changed, Volume has only the ID and name.
+	// Volume has the settings and the wrapped keys. Its PGs is not a count: 1 means any number of
+	// groups. A permanently deleted volume has its last settings, or only its ID and name if the
+	// backup store has the settings already and only Record.Snapshots or Record.Deletion have changed.
 	Volume metadata.Volume
 }
 

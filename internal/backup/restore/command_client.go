@@ -43,19 +43,21 @@ type Metadata interface {
 	DropOrigin(ctx context.Context, volume, child block.VolumeID) error
 }
 
-// Client runs commands against one store. Store and Clock are always required.
+// Client runs the CLI's backup and restore commands on one backup store. Store and Clock are
+// required.
 type Client struct {
 	Store objstore.Store
 	// Meta is the cluster. If it is nil, only the commands that read the store work.
 	Meta  Metadata
 	Clock clock.Clock
-	// Rand is the source of volume IDs and pack writers. The default is rand.Uint64.
+	// Rand generates new volume IDs, and the writer IDs in pack names. The default is rand.Uint64.
 	Rand func() uint64
 	// Notify receives messages about progress. It may be nil.
 	Notify func(message string)
 	// Warn receives warnings: the result may not be what the user expects. The default is Notify.
 	Warn func(message string)
-	// Secrets returns what unlocks encrypted volumes. It may be nil.
+	// Secrets returns the key holders, such as key files, that unlock encrypted volumes. It may be
+	// nil.
 	Secrets func() ([]holder.Holder, error)
 	// WhileOpen opens a detached volume with its backup running, and calls f.
 	WhileOpen func(ctx context.Context, v metadata.Volume, f func() error) error
@@ -103,7 +105,6 @@ func (c *Client) random() uint64 {
 	return rand.Uint64()
 }
 
-// newID returns a version 4 UUID.
 func (c *Client) newID() (id block.VolumeID) {
 	binary.BigEndian.PutUint64(id[:8], c.random())
 	binary.BigEndian.PutUint64(id[8:], c.random())

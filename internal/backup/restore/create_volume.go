@@ -57,9 +57,9 @@ func (c *Client) create(ctx context.Context, p Point, name string, replaced meta
 	return cr.copyFirst(ctx)
 }
 
-// mayBeLazy reports whether the volume can be used at once and fetch its data from the store later.
-// That requires that all gateways can read the store, and that the restore point cannot be deleted
-// or dropped from the history by a gateway takeover (K24, K32).
+// mayBeLazy reports whether the restored volume can be used at once and fetch its data on demand.
+// All gateways must be able to read the backup store. The restore point must be safe from deletion,
+// and from being discarded when another gateway takes over the source volume (K24, K32).
 func (cr *creation) mayBeLazy(ctx context.Context, clusterLost bool) (bool, error) {
 	const first = "copying all data before volume %s can be used, because "
 	if !cr.own || cr.data.Depth() >= view.MaxDepth/2 {
@@ -200,7 +200,8 @@ func holdsSixCopies(nodes []metadata.Node) bool {
 // finishLazy completes the creation of a volume that reads from the backup on demand. Its restore
 // point is already pinned against expiry.
 func (cr *creation) finishLazy(ctx context.Context, v metadata.Volume, copyAll bool) (metadata.Volume, error) {
-	// The point may have expired, or been dropped by a takeover, before it was pinned (K32).
+	// Check that the restore point still exists. Before it was pinned, it may have expired, or been
+	// discarded when another gateway took over the source volume (K32).
 	if _, err := cr.reresolve(ctx, cr.from); err != nil {
 		return metadata.Volume{}, cr.discard(ctx, v, cr.name, err)
 	}
@@ -244,9 +245,9 @@ func (cr *creation) copyFirst(ctx context.Context) (metadata.Volume, error) {
 	return renamed, nil
 }
 
-// filledVolume returns the restored volume, with all its data but still under its temporary name.
-// It reuses one that a killed command left behind, if that has all its data: a gateway finishes
-// such a restore in order to back the volume up.
+// filledVolume creates the restored volume under a temporary name, and copies all its data. If an
+// interrupted command left such a volume behind, it is reused if complete. It can be complete,
+// because a gateway finishes an interrupted copy in order to back the volume up.
 func (cr *creation) filledVolume(ctx context.Context) (metadata.Volume, error) {
 	v, err := cr.Meta.Volume(ctx, cr.spec.Name)
 	switch {
@@ -304,8 +305,8 @@ func kindOf(ctx context.Context, err error) block.Kind {
 	return block.KindOf(err)
 }
 
-// discard deletes a volume that could not be completed, unless a client has attached it. The error says
-// what is left.
+// discard deletes a volume whose restore has failed, unless a client has attached it. It returns
+// cause, with a note on whether the volume still exists.
 func (c *Client) discard(ctx context.Context, v metadata.Volume, name string, cause error) error {
 	ctx, cancel := c.cleanupContext(ctx)
 	defer cancel()
@@ -315,7 +316,7 @@ func (c *Client) discard(ctx context.Context, v metadata.Volume, name string, ca
 	return fmt.Errorf("%w. Volume %s was not restored, and nothing was left behind", cause, name)
 }
 
-// storeSource records in the cluster's store which volume v was created from.
+// storeSource notes in the cluster's backup store that v was restored from the source volume.
 func (cr *creation) storeSource(ctx context.Context, v metadata.Volume) error {
 	if !cr.own {
 		return nil
@@ -350,7 +351,8 @@ func (cr *creation) storeFirstPoint(ctx context.Context, v metadata.Volume) erro
 	if err := objstore.Ensure(ctx, cr.Store, info.Name.Key(info.Cluster, info.Volume, pack.Log), object); err != nil || r == nil {
 		return err
 	}
-	// Advance fails if a gateway has already opened the volume. That gateway then commits the head.
+	// Record the pack as uploaded. This fails if a gateway has opened the volume; it then does so
+	// itself.
 	_, _ = cr.records().Advance(ctx, r.Record, record.Head{Pack: client.PackOf(info.Name), Point: client.PointOf(info.Moments[0])})
 	return nil
 }

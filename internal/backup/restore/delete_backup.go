@@ -122,8 +122,8 @@ func (c *Client) readDependencies(ctx context.Context, cluster block.ClusterID) 
 	return u, nil
 }
 
-// originsOf returns the volumes that a backup needs, and fills in its name. A history that is not
-// fully readable counts as needing every volume that it was restored from.
+// originsOf returns the volumes whose backups b reads blocks from, and sets b.Name. If b is partly
+// unreadable, it is assumed to need every volume that its own volume was restored from.
 func (c *Client) originsOf(ctx context.Context, b *Backup) (origins []block.VolumeID, err error) {
 	open, err := c.Open(ctx, *b)
 	switch {
@@ -210,8 +210,8 @@ func (c *Client) deleteCommitted(ctx context.Context, b Backup, state record.Clu
 	return purge.Backup(ctx, env, b.At.ID, why)
 }
 
-// releaseOrigins unpins the restore points that a deleted backup depended on, in a cluster without
-// backup records. A volume that still reads from such a point keeps the pin.
+// releaseOrigins lets the restore points that the deleted backup b was cloned from expire again,
+// unless b's volume still reads from them. It is for cluster versions without backup records.
 func (c *Client) releaseOrigins(ctx context.Context, b Backup, origins []block.VolumeID, existing []metadata.Volume) error {
 	own, err := c.isOwnStore(ctx)
 	if !own || slices.ContainsFunc(existing, func(v metadata.Volume) bool { return v.ID == b.At.ID && !v.Gone() && v.Origin.Needed() }) {

@@ -75,7 +75,8 @@ func (im *Image) readGroup(ctx context.Context, read func(v *view.View, noteGaps
 	return read(im.view.Load().Despite(im.noteGap), true)
 }
 
-// reload reads the history again. If that no longer has the restore point, the previous view stays.
+// reload reads the backup's history again. If the restore point is gone, the image keeps its old
+// view.
 func (im *Image) reload(ctx context.Context) error {
 	p, err := im.client.reresolve(ctx, im.Point)
 	if err != nil {
@@ -194,7 +195,7 @@ func (im *Image) readAroundDamage(index *view.Index, g block.PGIndex, first bloc
 	return im.readAroundDamage(index, g, first+block.Index(half), to[half*block.Size:])
 }
 
-// lost returns the gaps in ascending order, with adjacent ones joined.
+// lost returns the image's unreadable ranges in ascending order, with adjacent ones joined.
 func (im *Image) lost() (all []LostRange) {
 	slices.SortFunc(im.gaps, func(a, b view.Gap) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Block, b.Block)) })
 	for _, g := range im.gaps {

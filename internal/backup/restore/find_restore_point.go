@@ -21,7 +21,7 @@ import (
 // Ref is a restore point as a user names it. With only Volume set, it means the current state.
 type Ref struct {
 	Volume string // a name or an ID
-	// Snapshot is tried first. If there is none of that name, Time is used, if set.
+	// Snapshot is a snapshot's name. If the volume has no such snapshot, Time is used, if set.
 	Snapshot string
 	Time     time.Time
 	// Now means that the user wants the newest restore point. Time is then when the command began.
@@ -68,8 +68,8 @@ func (c *Client) Resolve(ctx context.Context, ref Ref) (Point, error) {
 	}
 	c.reportUnreadable(ctx, b)
 	p, err := c.PointAt(ctx, b, ref)
-	// A point named by its exact time or number is what the user asked for, even if later ones are
-	// lost.
+	// Report that the store has lost the newest restore points only if the user did not name this
+	// point by its exact time or number. If the user did, later points do not matter.
 	if err == nil && ref.Point == 0 && !ref.Time.Equal(p.Time()) {
 		p.headErr = headError(entry, p)
 	}
@@ -81,7 +81,8 @@ func (c *Client) reportUnreadable(ctx context.Context, b Backup) {
 	c.reportFaults(ctx, slices.DeleteFunc([]view.Fault{b.History.Lost(), b.History.Fallback()}, func(f view.Fault) bool { return f.Err == nil }))
 }
 
-// resolveSnapshot resolves ref.Snapshot. found is false if there is none and ref has a time instead.
+// resolveSnapshot finds the snapshot that ref names. If there is none but ref has a time to fall
+// back on, found is false and err is nil.
 func (c *Client) resolveSnapshot(ctx context.Context, b Backup, ref Ref) (p Point, found bool, err error) {
 	if validName := metadata.CheckSnapshotName(ref.Snapshot) == nil; !validName && !ref.Time.IsZero() {
 		return p, false, nil
@@ -104,8 +105,9 @@ func (c *Client) resolveSnapshot(ctx context.Context, b Backup, ref Ref) (p Poin
 	return p, true, err
 }
 
-// exact resolves a reference to a single restore point (K32). If the store has lost that point, a
-// later one can have its number, but not its time. Zero fields are not compared.
+// exact finds the restore point with number n, time at and the given LSN; zero values match any
+// (K32). The number alone is ambiguous: if the store loses a point, a later one can reuse its
+// number.
 func (c *Client) exact(b Backup, n pack.MomentNumber, at time.Time, lsn block.LSN) (Point, error) {
 	m, err := b.History.Resolve(n, at, lsn)
 	if errors.Is(err, block.NotFound) {
@@ -187,9 +189,9 @@ func (c *Client) lookup(ctx context.Context, b Backup, at time.Time) (pack.Momen
 		timeparse.Format(at), len(all), b.Name, abridged(choices, "\n  "))
 }
 
-// matching returns the restore points that may have been current at a time. Unlike
-// History.Matching, it allows for a clock that was set back after the last point: if all points
-// after the match are dated in the future, it adds the last one.
+// matching returns the restore points that may have been current at the given time. If all points
+// after the match are dated in the future, the clock must have been set back since they were taken.
+// The newest point is then a candidate too.
 func (c *Client) matching(ctx context.Context, h *view.History, at time.Time) ([]pack.Moment, error) {
 	all, err := h.Matching(at)
 	if err != nil || len(all) == 0 {
@@ -211,8 +213,8 @@ func (c *Client) matching(ctx context.Context, h *view.History, at time.Time) ([
 	return all, err
 }
 
-// beforeHistory returns the error for a time before a volume's first restore point. It names the
-// ancestor that has the time, if there is one.
+// beforeHistory returns the error for a requested time before a volume's first restore point. If
+// the volume was restored from another whose backup covers that time, the error suggests that one.
 func (c *Client) beforeHistory(ctx context.Context, b Backup, at time.Time) error {
 	first, err := b.History.First()
 	if err != nil {
@@ -227,9 +229,9 @@ func (c *Client) beforeHistory(ctx context.Context, b Backup, at time.Time) erro
 	return err
 }
 
-// preferSameName changes which volume an earlierError suggests restoring, to the one that had the
-// name at the requested time. After several rollbacks, that need not be an ancestor of the present
-// one.
+// preferSameName improves the hint in err, if it suggests restoring an earlier volume: it picks the
+// volume that had this name at the requested time. Each rollback passes the name to a new volume,
+// so after several, that need not be one from which the current volume descends.
 func (c *Client) preferSameName(ctx context.Context, err error, name string) error {
 	var e *earlierError
 	if !errors.As(err, &e) || !e.volume.wasCalled(name) {
@@ -244,7 +246,8 @@ func (c *Client) preferSameName(ctx context.Context, err error, name string) err
 	return err
 }
 
-// earlierError reports a time that is in the history of an earlier volume.
+// earlierError means that the requested time predates a volume, but its predecessor's backup has
+// it.
 type earlierError struct {
 	cause  error
 	volume Summary
@@ -257,8 +260,9 @@ func (e *earlierError) Error() string {
 
 func (e *earlierError) Unwrap() error { return e.cause }
 
-// forRollback rewords an earlierError for the rollback command. The usual advice, to name the
-// earlier volume instead, would roll back the wrong volume.
+// forRollback rewords the error for a time that only a predecessor of the volume covers. The usual
+// advice, to name the predecessor instead, would make the rollback command replace the wrong
+// volume.
 func forRollback(err error) error {
 	var e *earlierError
 	if !errors.As(err, &e) {
@@ -269,9 +273,9 @@ func forRollback(err error) error {
 		e.cause, e.volume.At.ID, e.time.UTC().Format(time.RFC3339Nano))
 }
 
-// checkGap examines the time between restore point p and the next. It fails if the store has lost
-// the state at time at. It notifies the user if p is much older, or if another cluster wrote next
-// (K39).
+// checkGap checks that p, the last restore point before the requested time, can stand for that
+// time. It fails if the store has lost the writes in between. It tells the user if p is much older
+// than requested, or if another cluster wrote the next point (K39).
 func (c *Client) checkGap(p Point, at time.Time) error {
 	if p.History.LostAfter(p.Moment, at) {
 		return block.Errorf(block.Corrupt, "the backup of volume %s has lost the writes between %s and its next restore point. "+
@@ -295,7 +299,7 @@ func (c *Client) checkGap(p Point, at time.Time) error {
 	return err
 }
 
-// timeHint returns the argument that selects a restore point.
+// timeHint returns the command-line argument that selects restore point m, for use in messages.
 func (c *Client) timeHint(b Backup, m pack.Moment) string {
 	if c.NoTimeFlag {
 		return b.Name + "@" + timeparse.Exact(m.Taken())
@@ -318,7 +322,7 @@ func (c *Client) lostTail(b Backup) error {
 		b.Name, timeparse.Format(last.Taken()), lost.Key, c.timeHint(b, last))
 }
 
-// ExportSource resolves ref to a point whose history can decrypt the data.
+// ExportSource is like Resolve, but also loads the keys needed to read an encrypted backup.
 func (c *Client) ExportSource(ctx context.Context, ref Ref) (Point, error) {
 	p, err := c.Resolve(ctx, ref)
 	if err != nil {
@@ -340,8 +344,9 @@ func (c *Client) reresolve(ctx context.Context, p Point) (Point, error) {
 	return c.exactOwn(ctx, b, p.Moment.Number, p.Moment.Time, p.Moment.LSN)
 }
 
-// exactPinned finds a snapshot's restore point, even if the history no longer leads to it. It is
-// only for snapshots, because compaction keeps such a point only if it was pinned beforehand (K32).
+// exactPinned finds a snapshot's restore point, even if the volume's current chain of packs no
+// longer includes it. Compaction keeps such a point only if it was pinned, so use this only for
+// snapshots (K32).
 func (c *Client) exactPinned(ctx context.Context, b Backup, pin pack.Moment) (Point, error) {
 	p, missing := c.exactOwn(ctx, b, pin.Number, pin.Time, pin.LSN)
 	if !view.Unreadable(missing) {
@@ -355,9 +360,9 @@ func (c *Client) exactPinned(ctx context.Context, b Backup, pin pack.Moment) (Po
 	return Point{Backup: b, Moment: m, cutOff: true}, err
 }
 
-// exactOwn is like exact, but if the restore point is not found, it retries without the packs that
-// a copy of this cluster wrote. A copy can upload before it is detected, and its packs may hide
-// this cluster's until this cluster claims the store (K32).
+// exactOwn finds the restore point with the given number, time and LSN. If it is missing, exactOwn
+// retries without foreign packs: a clone of this cluster may have uploaded to the same store, and
+// its packs can hide ours until this cluster claims the store (K32).
 func (c *Client) exactOwn(ctx context.Context, b Backup, n pack.MomentNumber, at time.Time, lsn block.LSN) (Point, error) {
 	p, missing := c.exact(b, n, at, lsn)
 	if !errors.Is(missing, block.NotFound) || at.IsZero() { // a number alone does not identify a point

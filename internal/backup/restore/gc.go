@@ -98,7 +98,8 @@ func (c *Client) GC(ctx context.Context, policy retention.Policy, dryRun bool) (
 	return all, nil
 }
 
-// expire compacts b if that is due, and updates *a. An attached volume is left to its gateway.
+// expire removes the expired data from backup b if that is due, and updates the report *a. An
+// attached volume is left to its gateway.
 func (c *Client) expire(ctx context.Context, b Backup, a *Expiry, policy retention.Policy, dryRun bool) error {
 	if dryRun || !a.due {
 		return nil

@@ -101,7 +101,7 @@ func (c *Client) idFrom(source view.Volume, at pack.Moment) block.VolumeID {
 	return id
 }
 
-// isFrom reports whether a volume was created from a restore point.
+// isFrom reports whether a volume was restored from the given point, whose digest its ID then has.
 func isFrom(id block.VolumeID, source view.Volume, at pack.Moment) bool {
 	return bytes.HasPrefix(pointDigest(source, at), id[9:])
 }

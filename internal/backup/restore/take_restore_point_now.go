@@ -21,8 +21,9 @@ const backupStartTimeout = 12 * time.Second
 // a lapsed lease before the command can open it.
 const maxOpenAttempts = 3
 
-// catchUp makes sure that the latest writes are uploaded, if the cluster has the volume. If that fails, it warns and
-// returns the history as it is. last is the history's newest point.
+// catchUp has the volume's latest writes uploaded, if the volume is in this cluster, and returns
+// the updated backup. If that fails, it warns and returns b as it is. last is b's newest restore
+// point.
 func (c *Client) catchUp(ctx context.Context, b Backup, last pack.Moment) (Backup, error) {
 	if c.Meta == nil {
 		return b, nil
@@ -53,9 +54,9 @@ func (c *Client) catchUp(ctx context.Context, b Backup, last pack.Moment) (Backu
 	return now.Backup, nil
 }
 
-// current returns a restore point with every acknowledged write (K20). With reuse, it may return
-// the existing last point of a detached volume whose backup is complete, which needs no key and no
-// write to the store.
+// current returns a restore point with every acknowledged write to v (K20), normally a new one. If
+// reuse is set and v is detached and fully backed up, it may return v's last point instead. That
+// needs no encryption key and no write to the store.
 func (c *Client) current(ctx context.Context, v metadata.Volume, reuse bool) (Point, error) {
 	at, err := c.locationOf(ctx, v)
 	if err != nil {
@@ -133,7 +134,8 @@ func (c *Client) takePoint(ctx context.Context, v metadata.Volume) (n metadata.S
 	return n, err
 }
 
-// retryUntilStarted repeats a request that is refused until the backup of a volume has begun.
+// retryUntilStarted retries request while the gateway refuses it because its backup is still
+// starting.
 func (c *Client) retryUntilStarted(ctx context.Context, request func() error) error {
 	for began := c.Clock.Elapsed(); ; {
 		err := request()

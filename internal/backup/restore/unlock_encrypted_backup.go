@@ -23,8 +23,8 @@ func (u Unlocker) stored(ctx context.Context, id block.VolumeID, name string, wr
 	return u(ctx, &metadata.Volume{ID: id, Name: name, Keys: k})
 }
 
-// WithOrigins returns an Unlock that decrypts v's backup with the given data keys. It also decrypts
-// the backups of the volumes that v was restored from, because v stores their keys too (K19).
+// WithOrigins returns a function that looks up data keys by volume. For v, it returns the keys
+// passed here. It also has the keys of the volumes that v was restored from, which v stores (K19).
 func (u Unlocker) WithOrigins(v *metadata.Volume, data []block.DataKey) view.Unlock {
 	known, bad := holder.Origin(v, data)
 	if bad == nil {
@@ -58,12 +58,12 @@ func (u Unlocker) history(ctx context.Context, of Backup) view.Unlock {
 	}
 }
 
-// inheritKeys creates the keys of a volume that is restored from source, if that is encrypted.
-// stored holds the source's keys from the backup store, which may include data keys that the source
+// inheritKeys sets up the keys of a volume that is restored from source, if source is encrypted.
+// The argument stored has the source's keys from the backup store, possibly with data keys that it
 // has since dropped. gone means that the cluster no longer has the source.
 //
-// The new volume gets the source's key holders. In a rollback of an encrypted volume, it gets those
-// of replaced instead, because an earlier volume may still have holders that were removed (E8).
+// The new volume gets the source's key holders (the secrets that can unlock it). In a rollback, it
+// gets those of the encrypted volume that it replaces: the source may have since-removed ones (E8).
 func (c *Client) inheritKeys(ctx context.Context, spec *metadata.VolumeSpec, source *metadata.Volume, stored *metadata.Keys, gone bool,
 	replaced metadata.Volume) error {
 	if source.Keys == nil {

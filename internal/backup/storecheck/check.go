@@ -61,7 +61,7 @@ func Run(ctx context.Context, s objstore.Store, at objstore.Address, clk clock.C
 	if at.Folder != "" {
 		_, err := os.Stat(at.Folder)
 		c.result.Created = errors.Is(err, fs.ErrNotExist)
-		// Remove the directories afterwards, or their permissions could block another user's check.
+		// Remove the test directories afterwards: another user might lack permission to write to them.
 		leftover := filepath.Join(at.Folder, root)
 		if isDir(leftover) {
 			leftover = filepath.Join(at.Folder, c.prefix)
@@ -162,7 +162,6 @@ func (c *checker) read(ctx context.Context) error {
 	return nil
 }
 
-// unexpected describes a request that should have failed in another way.
 func unexpected(what string, err error) error {
 	if err == nil {
 		return block.Errorf(block.Invalid, "%s succeeded", what)
@@ -267,7 +266,6 @@ func ParseAddress(typed string) (objstore.Address, error) {
 	return at, nil
 }
 
-// ambiguity says why the address of a directory may be meant as something else.
 func ambiguity(path string) string {
 	_, rest, isURL := strings.Cut(path, "://")
 	first, _, _ := strings.Cut(path, "/")

@@ -24,14 +24,15 @@ type Cluster interface {
 	SetBackFrom() time.Time
 	// Confirm returns nil if store is the cluster's, and a session may begin in it (K30).
 	Confirm(ctx context.Context, store objstore.Store) (record.Cluster, error)
-	// Recheck is like Confirm, but always lists the store's ownership tokens. Compaction uses it.
+	// Recheck is like Confirm, but examines the store even if ownership was confirmed recently.
 	Recheck(ctx context.Context, store objstore.Store) (record.Cluster, error)
-	// Report queues a report for the next poll. It replaces the session's previous report.
+	// Report queues an upload's progress for the next poll of the leader, replacing its previous
+	// report.
 	Report(r record.Report)
 }
 
-// Records are the calls that sessions make to the metadata service. [client.Client] implements and
-// documents them.
+// Records are the calls that upload sessions make to the metadata service, to read and update a
+// volume's backup record. [client.Client] implements and documents them.
 type Records interface {
 	Record(ctx context.Context, id block.VolumeID) (record.Record, record.Cluster, error)
 	Begin(ctx context.Context, seen record.Record, b record.Begin) (record.Record, error)

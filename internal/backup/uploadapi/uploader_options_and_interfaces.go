@@ -16,13 +16,14 @@ import (
 	"github.com/sextantdisk/sextant/volume"
 )
 
-// Options configure an uploader. The zero value uploads without backup records.
+// Options configure an uploader. With the zero value, the metadata service does not track uploads.
 type Options struct {
 	// Records and Cluster are both set or both nil. If nil, the uploader acts as in a cluster whose
 	// metadata service is too old to keep backup records.
 	Records Records
 	Cluster Cluster
-	// Bulk is the gateway's budget for bulk reads (K42). If it is nil, each compaction has its own.
+	// Bulk limits the gateway's bulk reads of the store (K42). If nil, each compaction has its own
+	// limit.
 	Bulk *packread.Reader
 	// Damaged records the damage that a compaction finds (K39). It may be nil.
 	Damaged func(context.Context, objstore.Store, []view.Fault) error
@@ -39,26 +40,26 @@ type Options struct {
 	PlanEvery time.Duration
 }
 
-// Control is the agent's access to the uploader.
+// Control is how a gateway's backup agent, which runs backup tasks, controls the uploader.
 type Control interface {
 	// Open starts the backup of a volume, like [volume.Archive.Opened].
 	Open(v Volume) volume.Backup
-	// Repair repairs the damage that an open volume's record lists (K39), and returns when the
-	// result is committed. If the damage needs a reset, it uploads the whole volume first. A
-	// session that the record shows as fenced is replaced. Error kinds: NotFound if the volume is
-	// not open here; Closed if its upload stops first.
+	// Repair repairs the known damage in an open volume's backup (K39), and returns when the result is
+	// committed. If the backup's history is broken, it first uploads the whole volume again. An upload
+	// session that has been fenced is replaced. Error kinds: NotFound if the volume is not open on
+	// this gateway; Closed if its upload stops first.
 	Repair(ctx context.Context, id block.VolumeID) error
 	// Wait blocks until the sessions of a closed volume have stopped, and reports whether the last
 	// one committed that the backup has every write (K33). The answer is kept until the volume is
 	// opened again, or for at least a minute.
 	Wait(ctx context.Context, id block.VolumeID) (final bool, err error)
-	// Closing returns the closed volumes whose uploads are still running and may finish. It calls
-	// Cluster.Generation, and stops the uploads that began in an earlier generation.
+	// Closing returns the volumes that are closed but still uploading their last writes. It first
+	// stops the uploads that began before the backup store last changed (Cluster.Generation).
 	Closing() []block.VolumeID
 	// Fenced stops a session whose reports were refused. If its volume is open, another begins.
 	Fenced(f record.Fenced)
-	// Refresh makes the uploader reread the backup settings and Cluster.Generation now, and retry any
-	// refused requests. It does not block.
+	// Refresh makes the uploader check now whether the backup settings or the store have changed, and
+	// retry any refused requests. It does not block.
 	Refresh()
 }
 
@@ -83,7 +84,7 @@ type Volume interface {
 	Seal(i block.PGIndex, first block.Index, blocks []byte) ([]block.CipherMeta, error)
 }
 
-// Log is the gateway's memory of recently committed records. Only Sleep blocks.
+// Log gives the uploader a volume's recent writes, from the gateway's memory. Only Sleep blocks.
 type Log interface {
 	// Begin makes groups that are created from now on keep their log records in memory for the backup.
 	// End makes all groups stop keeping them. Again reports whether End was ever called.
@@ -92,8 +93,9 @@ type Log interface {
 	Again() bool
 	// Cut returns the current time and the last LSN issued, which define a new restore point (K1).
 	Cut() volume.Cut
-	// Groups visits the protection groups that exist. If this gateway has opened a group, end is the
-	// LSN at which its log ended then. If busy is set, groups with nothing to upload may be skipped.
+	// Groups calls visit for each protection group. If the group is open, end is the LSN at which its
+	// log ended when this gateway opened it. If busy is set, groups with nothing to upload may be
+	// skipped.
 	Groups(busy bool, visit func(i block.PGIndex, open bool, end block.LSN))
 	// Take returns group i's committed records in (after, upTo], and whether more remain. linked is
 	// false if the first of them is no longer in memory.
@@ -109,14 +111,15 @@ type Log interface {
 
 // Segments reads from the segment daemons what is no longer in the gateway's memory.
 type Segments interface {
-	// Fetch visits the records in (after, upTo]. Error kinds: NotFound or Corrupt if no log reaches
-	// back that far; Mismatch if the group never had a record with LSN after; Unavailable.
+	// Fetch visits group i's log records with LSNs in (after, upTo]. Error kinds: NotFound or Corrupt
+	// if no copy's log reaches back that far; Mismatch if no record ever had the starting LSN;
+	// Unavailable.
 	Fetch(ctx context.Context, i block.PGIndex, after, upTo block.LSN, visit func(volume.Records) error) error
-	// Changed returns the first block of each leaf (a range of wire.LeafBlocks blocks) that changed
-	// in (after, upTo].
+	// Changed returns the first block of each 2 MiB range of group i that was written between the LSNs
+	// (after, upTo].
 	Changed(ctx context.Context, i block.PGIndex, after block.LSN) (leaves []block.Index, upTo block.LSN, err error)
-	// Read reads up to block.MaxRecordBlocks, and returns the LSN at which it read them. A group
-	// that has no copies yet is read from the restore point that the volume was made from. Error
+	// Read reads up to block.MaxRecordBlocks blocks of group i, and returns the LSN as of which it
+	// read them. In a restored volume, a group that has no copies yet is read from the backup. Error
 	// kinds: Corrupt or NotFound if the blocks are lost; Unavailable.
 	Read(i block.PGIndex, first block.Index, data []byte) (at block.LSN, err error)
 }
@@ -125,7 +128,7 @@ type Segments interface {
 type Lease interface {
 	// Confirm renews the lease now.
 	Confirm() error
-	// Confirmed returns when the last successful lease renewal was sent, on Log.Cut's clock (K2).
+	// Confirmed returns when the last successful lease renewal was sent, on the gateway's clock (K2).
 	Confirmed() time.Duration
 	// Forget, ForgetOrigin and Oldest tell the metadata service which restore points a compaction
 	// drops. See [volume.Tap].
@@ -136,7 +139,8 @@ type Lease interface {
 
 var _ Volume = (*volume.Tap)(nil)
 
-// Rule converts a backup record to the rule by which view.Volume.Survey accepts or ignores packs.
+// Rule returns the rule that decides which packs in the store belong to the backup that r
+// describes.
 func Rule(r *record.Record) *packchain.Rule {
 	rule := &packchain.Rule{Head: client.NameOf(r.Head.Pack), Digest: pack.Digest(r.Head.Digest), Adopting: r.OwesAdoption()}
 	rule.Judge = func(n pack.Name) packchain.Verdict {

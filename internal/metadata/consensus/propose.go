@@ -153,10 +153,10 @@ func (n *Node) Propose(ctx context.Context, c *pb.Command) (Applied, error) {
 }
 
 // Verify confirms that this member is the leader at some time after the call began (T28), and
-// returns the leadership term. The state then has everything that was acknowledged before the call,
-// because a command is applied before it is acknowledged, and every leadership term begins with a
-// barrier. The check must succeed in the Raft term of that barrier. A re-election that
-// watchLeadership has not seen yet therefore fails it.
+// returns the leadership term. Reads are then linearizable, because a command is applied before it
+// is acknowledged, and each leader begins with a Raft barrier, which applies all earlier commands.
+// The check must succeed in the Raft term of that barrier, so it fails after a re-election, even
+// one that this member has not processed yet.
 func (n *Node) Verify(ctx context.Context) (Term, error) {
 	t, raftTerm := n.lead.serving(), n.lead.raftTerm()
 	if t == 0 || raftTerm == 0 {

@@ -199,10 +199,10 @@ func (ld *Leader) attached(ctx context.Context, v metadata.Volume, level uint32)
 	return none, err
 }
 
-// attachmentList returns the clients that may reconnect to v, which its gateway is sent along with
-// a new access list (U6). The caller must have read attached and v from the same state. It returns
-// nil if the cluster version is below state.RevocationLevel: such a cluster accepts outdated
-// updates of the attachment list, so the gateway's own list may be newer than the cluster's.
+// attachmentList returns the clients that may reconnect to v, to send to its gateway along with a
+// new access list (U6). The caller must have read attached and v at the same Raft index. Below
+// state.RevocationLevel it returns nil: such a cluster may apply a gateway's reports of attached
+// clients out of order, so the gateway's own list may be newer.
 func (ld *Leader) attachmentList(v metadata.Volume, attached []metadata.Attachment) *pb.Roll {
 	if ld.fsm.Level() < state.RevocationLevel {
 		return nil

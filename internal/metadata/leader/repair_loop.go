@@ -35,7 +35,6 @@ type repairLoop struct {
 	}
 }
 
-// reset clears all state for a new leadership term.
 func (rl *repairLoop) reset() {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
@@ -93,8 +92,8 @@ func (rl *repairLoop) plan() (p repair.Plan) {
 	return p
 }
 
-// commit commits the orders of a round. An order is rejected if the state has changed since it
-// was planned, and the next round then plans again.
+// commit proposes the repair planner's decisions to Raft. A decision is rejected if the state has
+// changed since it was planned, and the next round then plans again.
 func (rl *repairLoop) commit(ctx context.Context, p repair.Plan) {
 	for _, id := range p.GiveUp {
 		rl.propose(ctx, &pb.Command{
@@ -158,8 +157,8 @@ func (rl *repairLoop) askDaemon(zone block.Zone, said metadata.Reached) []block.
 	return rl.mu.watch.AskDaemon(zone)
 }
 
-// markUnreachable marks the nodes that a gateway may be unable to reach, so that its new groups do
-// not depend on them (L6).
+// markUnreachable sets a flag on the nodes that a gateway may be unable to reach, so that placement
+// avoids them for that gateway's new protection groups (L6).
 func (rl *repairLoop) markUnreachable(gateway metadata.GatewayID, nodes []metadata.Node) []metadata.Node {
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
@@ -258,7 +257,7 @@ func (ld *Leader) RepairRound(ctx context.Context) {
 	}
 }
 
-// Rebalance plans how to even out disk usage and, unless only the plan is wanted, commits the goal.
+// Rebalance plans how to even out disk usage, and starts rebalancing unless req is a dry run.
 func (ld *Leader) Rebalance(ctx context.Context, req *pb.RebalanceRequest) (*pb.RebalanceReply, error) {
 	if ld.mem.justElected() {
 		return nil, ld.raft.Redirect("was just elected, and has not heard from all nodes yet")

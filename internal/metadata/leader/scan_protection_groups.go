@@ -23,8 +23,8 @@ func (ld *Leader) eachGroup(id block.VolumeID, visit func(metadata.PGConfig)) {
 	}
 }
 
-// eachSeen calls visit for every placed group of a volume. marks holds two sets of nodes, and visit
-// gets the group's copies on each set as a bit mask: Seen.Marked and Seen.Noted, respectively.
+// eachSeen calls visit for every group of a volume that has copies. marks holds two sets of nodes
+// that the caller chose. For each set, visit gets a bit mask of the group's copies on those nodes.
 func (ld *Leader) eachSeen(id block.VolumeID, marks *state.Marks, visit func(*state.State, *state.Seen)) {
 	for from, more := block.PGIndex(0), true; more; {
 		ld.fsm.View(func(s *state.State) {

@@ -54,7 +54,7 @@ type nodeReport struct {
 	at   time.Time
 	boot block.Boot
 	last metadata.Heartbeat // only partly set after a registration
-	// length is the greatest length of its disk's log that the daemon has reported since it started.
+	// length is the longest that the daemon has reported its on-disk log to be since it started.
 	length   block.LogLength
 	shutDown bool // it has reported a clean shutdown
 	// rolledBack is set if a gateway has found that the node's disk was rolled back (D6).
@@ -80,7 +80,6 @@ func (m *memory) downAfter() time.Duration {
 	return m.defaultDownAfter
 }
 
-// reset clears all state for a new leadership term.
 func (m *memory) reset(t consensus.Term) {
 	m.gateways.reset()
 	m.clocks.reset()
@@ -249,8 +248,8 @@ func (m *memory) damage(nodes []metadata.Node, limit int) []metadata.Damage {
 	return all
 }
 
-// setUnreachable records which nodes the repair planner has found unreachable (L6), for all other
-// code that lists nodes.
+// setUnreachable records which nodes the repair planner has found unreachable (L6), so that later
+// listings of nodes show them as such.
 func (m *memory) setUnreachable(nodes []metadata.Node) {
 	unreachable := make(map[block.NodeID]bool)
 	for i := range nodes {

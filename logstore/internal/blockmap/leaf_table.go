@@ -35,7 +35,6 @@ const (
 // maxPages is the number of pages in the largest protection group, of 64 GiB.
 const maxPages = 512
 
-// find returns leaf i of the page, or nil.
 func (p *page) find(i uint) *leaf {
 	if len(p.leaves) == pageLeaves {
 		return &p.leaves[i]
@@ -111,15 +110,14 @@ func (t *table) makePage(no uint) *page {
 	return &t.pages[i]
 }
 
-// fill sets all leaves of a table page to l, which has no blocks. The caller must already have
-// subtracted the old leaves from the counts of data blocks and memory.
+// fill sets every leaf (2 MiB range) of a table page to l, which holds no data, as after a large
+// trim. The caller must already have subtracted the old leaves from the block and memory counts.
 func (t *table) fill(no uint, l leaf) {
 	p := t.makePage(no)
 	t.setLeaves(p, []leaf{l})
 	p.present = allPresent
 }
 
-// setLeaves replaces the leaves of a page, and updates the memory count.
 func (t *table) setLeaves(p *page, leaves []leaf) {
 	t.memory += (cap(leaves) - cap(p.leaves)) * leafSize
 	p.leaves = leaves
@@ -134,7 +132,6 @@ func (t *table) end() int {
 	return int(p.no)*pageLeaves + bits.Len64(p.present)
 }
 
-// each calls fn for each leaf, in ascending order.
 func (t *table) each(fn func(no int, l *leaf)) {
 	t.runs(func(no, more int, l *leaf) {
 		for i := range more + 1 {
@@ -143,8 +140,8 @@ func (t *table) each(fn func(no int, l *leaf)) {
 	})
 }
 
-// runs is like each, but calls fn only once for a page of identical leaves. more is then the number
-// of leaves after the first.
+// runs calls fn for each index leaf (2 MiB range) in order, but only once for a page whose leaves
+// are all identical. The argument more is then the number of leaves after the first.
 func (t *table) runs(fn func(no, more int, l *leaf)) {
 	for i := range t.pages {
 		p := &t.pages[i]
