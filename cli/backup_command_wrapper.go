@@ -60,7 +60,7 @@ func runBackup(ctx context.Context, c *cli.Context, m *metadata.Client, run back
 	return err
 }
 
-// restoreClient connects package restore to a command's flags and output. m may be nil.
+// restoreClient returns a restore.Client that uses a command's flags and output. m may be nil.
 func restoreClient(c *cli.Context, m *metadata.Client, s objstore.Store) *restore.Client {
 	r := &restore.Client{
 		Store: s, Clock: clock.Real(),

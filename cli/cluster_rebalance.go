@@ -105,14 +105,12 @@ func callBalance(ctx context.Context, call func(context.Context, int) (metadata.
 	return call(ctx, within)
 }
 
-// confirm prompts for confirmation and reports whether the answer was yes.
 func confirm(c *cli.Context) bool {
 	fmt.Fprint(c.App.ErrWriter, "continue? [y/N] ")
 	answer, _ := bufio.NewReader(c.App.Reader).ReadString('\n') // EOF without an answer means no
 	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer)))
 }
 
-// abbreviateNodes lists the first maxListedNodes nodes and counts the rest.
 func abbreviateNodes(all []string) string {
 	if more := len(all) - maxListedNodes; more > 0 {
 		all = append(all[:maxListedNodes:maxListedNodes], fmt.Sprintf("%d more", more))
@@ -120,7 +118,6 @@ func abbreviateNodes(all []string) string {
 	return strings.Join(all, ", ")
 }
 
-// balanceLines describes a rebalancing plan in prose.
 func balanceLines(within int, p metadata.BalancePlan) []string {
 	if p.Copies == 0 {
 		return []string{fmt.Sprintf("nothing to move: each disk is within %d%% of its zone's mean, or as close as whole copies allow", within)}

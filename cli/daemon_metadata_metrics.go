@@ -49,7 +49,6 @@ var (
 	backupVerified   = metrics.NewGauge("backup_verified_timestamp_seconds", "When all data of a volume's backup was last read, or 0. Leader only.", "volume")
 )
 
-// metadataMetrics registers the metrics of a metadata member.
 func metadataMetrics(m metrics.Registry, n *raftnode.Node) {
 	m.MustRegister(metrics.Collector{
 		All: []metrics.Series{
@@ -146,7 +145,6 @@ func readMembers(ch chan<- prometheus.Metric, st *raftnode.Stats) (away int) {
 	return away
 }
 
-// readOverview emits the cluster-wide health metrics.
 func readOverview(ch chan<- prometheus.Metric, o *raftnode.Overview) {
 	for name, s := range o.Standing {
 		volumeReserve.Emit(ch, float64(s.Reserve), name)

@@ -77,7 +77,6 @@ func hasOtherListener(c *cli.Context) bool {
 // requiredDaemonFlags lists the flags that are required by any daemon that defines them.
 var requiredDaemonFlags = map[string]bool{"id": true, "data": true, "listen": true, "zone": true, "metadata": true}
 
-// newLogger returns a logger that is configured by the flags and writes to standard error.
 func newLogger(c *cli.Context) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {

@@ -61,7 +61,6 @@ func toCatchUpJSON(p metadata.Pulls) catchUpJSON {
 		Rate: uint64(p.Rate), Ends: p.Ends.Seconds()}
 }
 
-// catchUpLine describes the progress of a node's segments that are catching up or being rebuilt.
 func catchUpLine(p metadata.Pulls) string {
 	if p.Segments == 0 {
 		return "none; all segments are up to date"
@@ -130,7 +129,6 @@ func nodeState(n metadata.Node) string {
 	return n.State.String()
 }
 
-// nodeRows prints the details of one node.
 func nodeRows(w *tabwriter.Writer, n metadata.Node) {
 	nodeTable(w, []metadata.Node{n})
 	h := n.Health
@@ -165,7 +163,6 @@ func nodeRows(w *tabwriter.Writer, n metadata.Node) {
 	printRow(w, "catch-up", catchUpLine(h.Pulls))
 }
 
-// scrubLine describes the progress of a node's scrub.
 func scrubLine(s metadata.Scrub) string {
 	line := fmt.Sprintf("%s, %s found, %s repaired since startup",
 		block.Counted(s.Passes, "pass"), block.Counted(s.Found, "damaged location"), block.Counted(s.Mended, "block"))

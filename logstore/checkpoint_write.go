@@ -48,9 +48,9 @@ func (c *checkpointer) take(stop <-chan struct{}) error {
 	return c.removeUnreferenced()
 }
 
-// write makes the checkpoint's contents durable, and returns the manifest that is to name them.
-// Once the caller has started to write that manifest, only removeUnreferenced may remove the
-// contents, because the manifest may be intact on disk even if its write reported an error.
+// write makes the checkpoint's data files durable, and returns the manifest that will refer to
+// them. Once the caller has begun to write that manifest, only removeUnreferenced may delete those
+// files, because the manifest may be intact on disk even if its write reported an error.
 func (c *checkpointer) write(g ckpt.Generation, snap *snapshot, stop <-chan struct{}) (*ckpt.Manifest, []livePart, error) {
 	if err := c.writeLeaves(g, snap, stop); err != nil {
 		return nil, nil, err
@@ -148,7 +148,6 @@ func (c *checkpointer) writeState(g ckpt.Generation, snap *snapshot, stop <-chan
 	return length, sum, err
 }
 
-// writeFile writes p at the start of a file, and syncs it.
 func (c *checkpointer) writeFile(name string, mode vfs.Mode, p []byte) error {
 	r := c.store.allocator
 	return r.withFile(name, mode, func(w vfs.File) error {
@@ -210,8 +209,7 @@ func (c *checkpointer) remove(name string) error {
 	return diskError(err, "removing", name)
 }
 
-// isCheckpointData reports whether name is a state file or a leaf file, the two kinds that
-// manifests refer to.
+// isCheckpointData reports whether name is one of a checkpoint's files other than its manifest.
 func isCheckpointData(name string) bool {
 	_, state := format.ParseName(format.StatePrefix, name)
 	_, leaves := format.ParseName(format.LeavesPrefix, name)
@@ -250,7 +248,6 @@ type frozenLeaf struct {
 	blocks *blockmap.Blocks // nil once written
 }
 
-// saved returns the checkpoint's description of the leaf.
 func (f *frozenLeaf) saved() *blockmap.SavedLeaf { return &f.state.Leaves[f.leaf] }
 
 // snapshot captures all segments. It freezes (makes copy-on-write) the index leaves that must be
@@ -314,7 +311,7 @@ func (c *snapshot) commit() {
 	}
 }
 
-// abandon marks the leaves as dirty again, after the checkpoint has failed.
+// abandon marks a failed checkpoint's index leaves as dirty, so that the next one writes them.
 func (c *snapshot) abandon() {
 	for i := range c.frozen {
 		f := &c.frozen[i]

@@ -76,10 +76,12 @@ func (v *survey) covered(i int, p settledPart) bool {
 	return false
 }
 
-// coveredLookahead limits the number of later tombstones that covered examines.
+// coveredLookahead limits how many later ZERO or TRIM records the cleaner examines when it checks
+// whether an earlier one is redundant.
 const coveredLookahead = 256
 
-// oldestElsewhere returns g's lowest LSN that is in, or on its way to, a file other than f.
+// oldestElsewhere returns segment g's lowest LSN outside log file f, including records being
+// written.
 func (c *cleaner) oldestElsewhere(g *Segment, f *logFile) block.LSN {
 	coming := block.LSN(g.inFlight.Load()) // read first: once it is cleared, the record is in a file
 	there, _ := c.store.spans.oldestElsewhere(f.header.Seq, g.idx)

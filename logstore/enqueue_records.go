@@ -96,19 +96,19 @@ type Ticket struct {
 	// housekeeping is set for the cleaner's records, which may overtake others in the queue.
 	housekeeping bool
 
-	// at is the ticket's next record to write: record at.rec of steps[at.step]. from is where at stood
-	// before the current batch, so that it can be rewound if the batch must be retried.
+	// at locates the next record to write: record at.rec of steps[at.step]. The field from is its
+	// value before the current batch, to rewind to if the batch must be retried.
 	at, from struct{ step, rec int }
 
-	// These fields are guarded by store.mu. err is the result once done is set. Wait creates wake
-	// if another goroutine is writing a batch. wake receives a value when the ticket is done, or
-	// when its waiter should write the next batch.
+	// These fields are guarded by store.mu. Once done is set, err is the result of the append. A
+	// goroutine that waits while another one writes creates the channel wake, and is woken through it
+	// when its records are written, or when it should write the next batch itself.
 	done bool
 	err  error
 	wake chan wakeReason
 }
 
-// step is either some records of one segment, or one internal record.
+// step is part of an append request: data records of one segment, or one bookkeeping record.
 type step struct {
 	seg      *Segment
 	recs     []Record
@@ -122,7 +122,7 @@ func (s *step) len() int {
 	return len(s.recs)
 }
 
-// internalRecord is a record other than WRITE, ZERO, TRIM or EPOCH_OPEN.
+// internalRecord is a bookkeeping record of the log: any type but WRITE, ZERO, TRIM or EPOCH_OPEN.
 type internalRecord struct {
 	d          format.Descriptor
 	sums       []block.Sum
@@ -195,7 +195,7 @@ func (g *Segment) EnqueueConfig(config []byte) *Ticket {
 	return g.store.Enqueue([]Op{{Segment: g, Config: config}})
 }
 
-// step validates op and converts it to a step. Error kinds: Invalid, Unavailable.
+// step validates op and converts it to its queued form. Error kinds: Invalid, Unavailable.
 func (s *Store) step(op *Op) (step, error) {
 	switch {
 	case op.Segment == nil || op.Segment.store != s:
@@ -296,8 +296,8 @@ func (t *Ticket) Wait() error {
 	return t.err
 }
 
-// yieldToWriters lets the writers that the last batch woke join the next batch. woken is their
-// number. It returns when each has enqueued another ticket, or has had enough time to do so.
+// yieldToWriters waits briefly so that the goroutines whose appends just completed (woken counts
+// them) can join the next batch. It returns when each has enqueued again, or has had time to.
 func (w *hotLog) yieldToWriters(woken int) {
 	if woken < 2 {
 		return
@@ -316,7 +316,6 @@ func (w *hotLog) yieldToWriters(woken int) {
 
 var wakeChans = sync.Pool{New: func() any { return make(chan wakeReason, 1) }}
 
-// wakeReason is a message to a goroutine that is waiting for a ticket.
 type wakeReason uint8
 
 const (
@@ -324,8 +323,8 @@ const (
 	wakeDone                     // the ticket is done
 )
 
-// wakeWaiter sends w to the waiter on c, if there is one. If an earlier message is still unread, w
-// is dropped, and the waiter checks the ticket itself after reading that message.
+// wakeWaiter wakes the goroutine, if any, that waits on c for its append. It never blocks: if an
+// earlier wakeup is unread, this one is dropped, since the goroutine rechecks its state on waking.
 func wakeWaiter(c chan wakeReason, w wakeReason) {
 	select {
 	case c <- w: // never ready if c is nil
@@ -333,15 +332,14 @@ func wakeWaiter(c chan wakeReason, w wakeReason) {
 	}
 }
 
-// endLocked completes a ticket that is not done yet. The caller must notify the waiter on the
-// returned channel.
+// endLocked marks an unfinished append request as done. The caller must wake the goroutine that
+// waits for it, through the returned channel.
 func (w *hotLog) endLocked(t *Ticket, err error) chan wakeReason {
 	w.store.mu.queued -= t.bytes
 	t.done, t.err = true, err
 	return t.wake
 }
 
-// finishLocked completes t and wakes its waiter, unless t is already done.
 func (w *hotLog) finishLocked(t *Ticket, err error) {
 	if !t.done {
 		wakeWaiter(w.endLocked(t, err), wakeDone)
@@ -360,8 +358,8 @@ func (w *hotLog) firstWaiterLocked() *Ticket {
 	return nil
 }
 
-// promoteLocked wakes the first waiting goroutine, so that it writes the next batch. Tickets
-// without a waiter are written by whichever goroutine writes next.
+// promoteLocked wakes the first goroutine that waits for an append, so that it writes the next
+// batch. Appends that no goroutine waits for yet are written by whichever one writes next.
 func (w *hotLog) promoteLocked() {
 	if t := w.firstWaiterLocked(); t != nil {
 		wakeWaiter(t.wake, wakeToLead)
@@ -405,7 +403,6 @@ func onPages(p []byte) []byte {
 	return append(alignedPages(len(p) / format.PageSize)[:0], p...)
 }
 
-// aligned reports whether p is aligned for O_DIRECT.
 func aligned(p []byte) bool {
 	return uintptr(unsafe.Pointer(unsafe.SliceData(p)))%vfs.DirectAlign == 0
 }

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// bigWindow is the read size in pages while batches are small. One read then gets many headers,
-	// along with the payload between them.
+	// bigWindow is how many pages of a log file are read at once when scanning small batches. One read
+	// then gets many batch headers, along with the payload between them.
 	bigWindow = 256
-	// smallWindow is the read size while batches are long, so that their payload is skipped.
+	// smallWindow is the read size in pages when scanning long batches, to skip their payload.
 	smallWindow = 2
 	// longBatch is the length in pages from which a batch counts as long.
 	longBatch = 64
@@ -82,7 +82,7 @@ func (rd *frameReader) decode(at format.PageNo) (format.FrameState, error) {
 	return st, nil
 }
 
-// findNext finds the first valid frame past the given page that has a higher batch number than given.
+// findNext finds the next valid batch header past the given page with a batch number above after.
 func (rd *frameReader) findNext(at format.PageNo, after format.BatchSeq) (format.PageNo, bool, error) {
 	rd.long = false
 	id := rd.file.id(0)
@@ -105,7 +105,7 @@ func (rd *frameReader) findNext(at format.PageNo, after format.BatchSeq) (format
 	return 0, false, nil
 }
 
-// payload calls fn for each of n pages from the given one on, until fn returns false.
+// payload calls fn for each of n payload pages, starting at the given page, until fn returns false.
 func (rd *frameReader) payload(at format.PageNo, n int, fn func(p []byte, i int) bool) error {
 	for i := range n {
 		p, err := rd.window(at+format.PageNo(i), 1)
@@ -130,7 +130,7 @@ func (rd *frameReader) payloadIntact(fr *format.Frame) (bool, error) {
 	return ok, err
 }
 
-// config reads the payload of a CONFIG. good reports whether it matches sums.
+// config reads the payload of a segment configuration record. good is false on a checksum mismatch.
 func (rd *frameReader) config(at format.PageNo, sums []block.Sum) (p []byte, good bool, err error) {
 	good = true
 	err = rd.payload(at, len(sums), func(page []byte, i int) bool {

@@ -199,7 +199,7 @@ func (o opener) walker(parts []foundFile, from ckpt.Position, v visitor, ends ma
 // that a new file is not mistaken for a lost one.
 const lostNumbers = 1024
 
-// resumeHot prepares the log that takes new writes for appending. some is false for an empty log.
+// resumeHot prepares to append client writes to the log. some is false if the log is empty.
 func (o opener) resumeHot(end logEnd, some bool) (err error) {
 	o.store.syncMarker.needed.Store(some && (!end.marked || len(o.store.hot.needStatus) > 0))
 	if end.torn && end.file != nil && mutant.On(mutant.AppendAfterTear) {
@@ -219,9 +219,9 @@ func (o opener) resumeHot(end logEnd, some bool) (err error) {
 	return nil
 }
 
-// listLogFiles returns the log files in order, with their headers, and the names of all files. It
-// tidies up the other files. It also syncs everything that recovery depends on, so that the next
-// crash cannot lose it (trap T16).
+// listLogFiles returns the log files in order, with their headers, and the names of all files in
+// the directory. It removes crash leftovers, and syncs everything that recovery depends on, so that
+// the next crash cannot lose it (trap T16).
 func (o opener) listLogFiles() (parts []foundFile, names []string, err error) {
 	names, err = o.store.fs.List(o.store.dir)
 	if err != nil {
@@ -297,7 +297,6 @@ func (o opener) syncLast(parts []foundFile) error {
 
 func bySeq(a, b foundFile) int { return int(a.seq) - int(b.seq) }
 
-// closeFound closes files that were not added to the store's file table.
 func closeFound(parts []foundFile) {
 	for _, p := range parts {
 		if p.file != nil {
@@ -328,7 +327,7 @@ func (o opener) openFound(p *foundFile) (err error) {
 	return nil
 }
 
-// cleanUpFile keeps name for reuse if it is a spare of the right size, and removes crash leftovers.
+// cleanUpFile deletes a crash leftover, but keeps a spare log file of the right size.
 func (o opener) cleanUpFile(name string) error {
 	if o.store.cfg.ReadOnly {
 		return nil
@@ -402,8 +401,8 @@ func (s *Store) start() {
 	s.ckpt.wake.notify()
 }
 
-// byKind splits the log files into hot and cold. A file with an unreadable header counts as hot,
-// unless a cold file names it as its predecessor.
+// byKind splits the log files into hot (new writes) and cold (blocks that the cleaner moved). A
+// file with an unreadable header counts as hot, unless a cold file names it as its predecessor.
 func byKind(parts []foundFile) (hot, cold []foundFile) {
 	before := make(map[format.FileSeq]bool)
 	for _, p := range parts {

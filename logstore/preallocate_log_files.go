@@ -36,9 +36,9 @@ const (
 	// fillPause is the pause after zero-filling growStep pages of a log file. It limits the filling to
 	// 16 MiB/s, unless appends are faster.
 	fillPause = 60 * time.Millisecond
-	// fillRetry is the delay before a retry on a full disk.
+	// fillRetry is the delay before zero-filling a log file is retried, when the disk is full.
 	fillRetry = time.Second
-	// The next file is prepared when 1/nextShare of the head file is left.
+	// The next log file is prepared when only 1/nextShare of the current one is unused.
 	nextShare = 4
 )
 
@@ -54,7 +54,7 @@ func (z *zeroer) run(stop <-chan struct{}) {
 	})
 }
 
-// step does one unit of work. It returns false if there is none.
+// step prepares or zero-fills one piece of a log file. It returns false if idle, stopped or failed.
 func (z *zeroer) step(stop <-chan struct{}) bool {
 	s := z.store
 	file := z.head.Load()
@@ -73,8 +73,8 @@ func (z *zeroer) step(stop <-chan struct{}) bool {
 	return false
 }
 
-// fillOnce does the first of these that is due: prepare the next file, zero-fill a chunk of the
-// head file, or zero-fill a chunk of the next file. rest is how long to pause afterwards.
+// fillOnce does the first of these that is due: create the next log file, zero-fill a chunk of the
+// current file, or zero-fill a chunk of the next. rest is how long to pause afterwards.
 func (z *zeroer) fillOnce(file *logFile) (did bool, rest time.Duration, err error) {
 	c, a, long := file.claims, z.store.allocator, z.longBatches()
 	near := file.header.Pages >= a.footerFrom && c.left(file.header.Pages) <= file.header.Pages/nextShare // small files are quick to create
@@ -189,7 +189,7 @@ func (c *pageClaims) beginFill(n, limit format.PageNo) (from, to format.PageNo, 
 	return c.mu.from, c.mu.to, true
 }
 
-// endFill releases the pages of a fill. ok says whether they were zero-filled.
+// endFill releases the pages that beginFill reserved. ok says whether they were zero-filled.
 func (c *pageClaims) endFill(ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -88,13 +88,13 @@ type flushTimes struct {
 	base    time.Time    // when the store was opened; all times are relative to it
 	since   atomic.Int64 // start of the flush in progress, in ns and above 0; 0 if there is none
 	longest atomic.Int64
-	// last is when the last flush ended. typical is the mean flush duration, weighted by duration,
-	// because an arriving write is more likely to meet a long flush than a short one.
+	// last is when the last flush ended. The field typical is the mean flush time, weighted by
+	// duration, because an arriving write is more likely to meet a long flush than a short one.
 	last, typical atomic.Int64
 	sum, squares  float64 // decaying sums over about a minute, in seconds; leader only
 }
 
-// typicalFor is the period over which typical is averaged.
+// typicalFor is the period over which the mean flush time is taken.
 const typicalFor = time.Minute
 
 func (s *flushTimes) begin(now time.Time) { s.since.Store(int64(now.Sub(s.base)) + 1) }

@@ -78,7 +78,7 @@ const MaxServed = MaxAllowed + 1
 // Right is what a client may do with a volume. A higher value allows more.
 type Right uint8
 
-// The rights.
+// The levels of access that a client can have to a volume.
 const (
 	NoRight Right = iota
 	MayRead

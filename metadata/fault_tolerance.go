@@ -49,8 +49,8 @@ func (s Standing) Worst(other Standing) Standing {
 type Copies struct {
 	Sets     [2]uint32 // quorum sets in force, as in PGConfig; the second is empty if there is only one
 	Hydrated uint32
-	// Zones has one set for each zone that has copies. While copies move, there can be more than
-	// three zones.
+	// Zones has a bit set of the group's copies for each zone that has any. A group normally spans
+	// three zones, but can span more while copies move.
 	Zones [maxSpreadZones + 2]uint32
 }
 
@@ -76,8 +76,8 @@ func (c *Copies) Standing(q Quorum, away, incomplete uint32) Standing {
 	return worst
 }
 
-// Needed returns the lost copies that the group cannot write without: those in a quorum set whose
-// remaining copies are fewer than a write quorum.
+// Needed returns those of the lost copies that the group cannot write without, because too few
+// others remain for a write quorum. The argument and the result are bit sets.
 func (c *Copies) Needed(q Quorum, lost uint32) (needed uint32) {
 	for _, set := range c.Sets {
 		if bits.OnesCount32(set&^lost) < q.Of(bits.OnesCount32(set)).Write {
@@ -99,7 +99,7 @@ type Reserve struct {
 	// Zone is set if all disks of any one zone may fail.
 	Zone bool
 	// Bare counts the volumes that tolerate no failure by design, because a write needs all their
-	// copies (see Quorum.Bears). They are left out of Disks and Zone.
+	// copies (see Quorum.Bears). The fields Disks and Zone ignore these volumes.
 	Bare int
 }
 

@@ -21,7 +21,7 @@ const (
 	GatewayDownAfter = 10 * time.Second
 	// GatewayForgottenAfter is how long a gateway that is down stays listed.
 	GatewayForgottenAfter = 24 * time.Hour
-	// MaxGateways limits the length of the list.
+	// MaxGateways limits the gateways that the leader keeps track of.
 	MaxGateways = 2000
 	// MaxNotices limits the warnings (GatewayNotice) in one report from a gateway.
 	MaxNotices = 16

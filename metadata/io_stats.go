@@ -84,7 +84,8 @@ func withTraffic(counters map[string]uint64, t *Traffic) map[string]uint64 {
 	return all
 }
 
-// withoutTraffic is the inverse of withTraffic. It does not modify counters.
+// withoutTraffic splits a lease renewal's counters into the I/O statistics and the others. It does
+// not modify its argument.
 func withoutTraffic(counters map[string]uint64) (others map[string]uint64, t *Traffic) {
 	if _, told := counters[readNames.bytes]; !told {
 		return counters, nil

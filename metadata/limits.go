@@ -23,8 +23,8 @@ const (
 	// lease renewal. A sender that has more reports sends the worst ones.
 	MaxSegmentReports = 4096
 	MaxUnhealthy      = 1024
-	// MaxUses limits the volumes that one heartbeat reports on. It exceeds MaxVolumes because a
-	// node drops deleted volumes gradually.
+	// MaxUses limits the volumes whose disk usage one heartbeat reports. It exceeds MaxVolumes because
+	// a node drops the copies of deleted volumes gradually.
 	MaxUses = 2 * MaxVolumes
 	// MaxDrops limits the segments that one heartbeat reply orders to be dropped, and that one
 	// heartbeat reports as dropped.

@@ -178,8 +178,8 @@ type Volume struct {
 	// that is encrypted with older keys.
 	Rewritten block.ByteCount
 	Stored    bool
-	// KeysSince is the last epoch in which blocks may have used data keys that have since been
-	// dropped. It is 0 if no key has been dropped.
+	// KeysSince is the last volume epoch in which blocks may have been encrypted with a key that has
+	// since been discarded, after a key rotation. It is 0 if no key has been discarded.
 	KeysSince block.VolumeEpoch
 	// PGs is the number of protection groups that have copies.
 	PGs int
@@ -261,7 +261,7 @@ const UnfinishedName = ".restoring"
 // false if o is nil.
 func (o *Origin) Needed() bool { return o != nil && !o.Brought }
 
-// OpenRequest asks for a volume's next epoch.
+// OpenRequest is a gateway's request to open a volume, which increments the volume's epoch.
 type OpenRequest struct {
 	Volume      string // name, or id in string form
 	Gateway     GatewayID
@@ -336,7 +336,7 @@ func (s SegmentState) String() string { return nameOf(segmentStateNames[:], int(
 // ETAUnknown is the ETA of a segment for which there is no estimate.
 const ETAUnknown time.Duration = -1
 
-// SegmentHealth is a gateway's report on a segment that is not streaming, or not complete.
+// SegmentHealth is a gateway's report on a segment that is not receiving writes, or lacks data.
 type SegmentHealth struct {
 	PG      block.PGIndex
 	Segment block.SegmentID
@@ -358,8 +358,8 @@ type LeaseReport struct {
 	// Unattended is set if the volume is not open on behalf of a client. Any client may take it
 	// over.
 	Unattended bool
-	// Changing lists the groups for which this writer uses two quorum sets, with the membership
-	// epochs that it knows. It has at most MaxChanging entries.
+	// Changing lists the groups that this gateway sees in a membership change (two quorum sets), with
+	// the membership epochs that it knows. It has at most MaxChanging entries.
 	Changing []PGMembership
 	// WentBack lists the daemons that have lost data that they had acknowledged to this gateway,
 	// and have not noticed the loss (D6). It has at most MaxNodes entries.

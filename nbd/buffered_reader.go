@@ -75,7 +75,6 @@ func (d *reader) next(n int) ([]byte, error) {
 	return p, nil
 }
 
-// readFull reads exactly len(p) bytes into p.
 func (d *reader) readFull(p []byte) error {
 	for len(p) > 0 {
 		if d.r < d.w {
@@ -99,7 +98,6 @@ func (d *reader) readFull(p []byte) error {
 	return nil
 }
 
-// skip discards n bytes.
 func (d *reader) skip(n int64) error {
 	for n > 0 {
 		if d.r == d.w {

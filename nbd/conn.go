@@ -33,9 +33,9 @@ type conn struct {
 	phase      phase     // guarded by Server.mu
 	key        clientKey // guarded by Server.mu
 	attachment string    // guarded by Server.mu
-	// party is the client's identity. displaced records when it has replaced a live connection with
-	// the same client name, to detect two machines competing for one name. A reconnecting client keeps
-	// its record. Both are guarded by Server.mu.
+	// party is the client's identity. displaced records when this client has replaced a live
+	// connection with the same client name, to detect two machines competing for one name. It carries
+	// over when the client reconnects. Both are guarded by Server.mu.
 	party     takeover.Party
 	displaced takeover.History
 	certID    string     // identity in the client's certificate; set before it opens an export
@@ -49,7 +49,7 @@ type conn struct {
 	needsKick  bool // something was submitted or queued since the last kick
 	priorConns []*priorConn
 
-	// Set once, when the handshake has produced a session.
+	// These fields are set once, when the handshake has opened an export.
 	session
 	w      *batchwriter.Writer
 	budget *budget

@@ -33,7 +33,7 @@ type task struct {
 
 var tasks = sync.Pool{New: func() any { return new(task) }}
 
-// scratchMax limits the scratch space that a pooled task keeps, counted in extents.
+// scratchMax limits the reply buffers that a request keeps when it returns to the pool, in extents.
 const scratchMax = 1024
 
 func takeTask(c *conn, h header, op Op) *task {
@@ -84,7 +84,7 @@ func (t *task) completeLocally(e Errno) {
 	c.requestDone()
 }
 
-// observe marks the request as complete, and reports it to Metrics and the Timed device.
+// observe marks the request as complete, and reports its latency to the metrics and the device.
 func (t *task) observe(e Errno, severed bool) {
 	if !t.live.Swap(false) {
 		panic("nbd: a request was completed twice")
@@ -106,7 +106,6 @@ func (t *task) flusher() Flusher { return t.conn }
 func (t *task) hungUp() bool     { return t.conn.hungUp() }
 func (t *task) wasCut() bool     { return t.conn.severed.Load() }
 
-// dropData releases the payload early, before the reply is sent.
 func (t *task) dropData() {
 	if t.req.Data == nil {
 		return

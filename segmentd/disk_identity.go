@@ -174,7 +174,7 @@ func (id *Identity) save(fsys vfs.FS, dir string) error {
 // StartID is a random number that identifies one start of the daemon.
 type StartID [16]byte
 
-// maxFormerStarts bounds Identity.Former.
+// maxFormerStarts limits how many ids of the daemon's earlier runs the data directory keeps.
 const maxFormerStarts = 100
 
 // startsFile holds a second copy of the ids of the daemon's runs, because releases before cluster
@@ -257,10 +257,8 @@ func ensureBallast(fsys vfs.FS, dir string) {
 	_ = writeFile(fsys, name, make([]byte, ballastBytes))
 }
 
-// maxSmallFile is the size limit for files that are read into memory.
 const maxSmallFile = 64 << 10
 
-// readFile returns the contents of a small file.
 func readFile(fsys vfs.FS, name string) ([]byte, error) {
 	f, err := fsys.OpenFile(name, vfs.ReadOnly)
 	if err != nil {

@@ -44,7 +44,6 @@ type gossiper struct {
 	caches map[block.SegmentID]*peerCache
 }
 
-// peerNode identifies a daemon that hosts peers.
 type peerNode struct {
 	node    block.NodeID
 	disk    block.DiskID
@@ -167,7 +166,8 @@ func (g *gossiper) compareAll(nodes map[peerNode][]positionQuery) {
 	for _, all := range nodes {
 		for _, q := range all {
 			if q.position == nil {
-				// No answer. If this daemon just restarted, the peer may have too, on a new address.
+				// No answer. If this daemon just restarted, the peer may have restarted too, at a new address,
+				// so look it up again.
 				g.caches[q.h.log.ID()].stale = !q.h.compared.Load()
 				continue
 			}
@@ -191,7 +191,7 @@ func (g *gossiper) compareAll(nodes map[peerNode][]positionQuery) {
 	_ = comparisons.Wait() // the goroutines log their own errors
 }
 
-// usable reports whether a peer exists, is undamaged, and is not itself still being rebuilt.
+// usable reports whether a peer's copy exists, is undamaged, and is not itself still being rebuilt.
 func usable(s *wire.Stand) bool { return s.Here && !s.Damaged && !s.Hydrating }
 
 // furtherAhead orders two peers: by epoch, then healthy before unhealthy, then by log position.
@@ -242,7 +242,6 @@ type peerCache struct {
 	watch     pull.Watch
 }
 
-// peerLookup is a segment whose peer list needs a lookup.
 type peerLookup struct {
 	h     *replica
 	ref   SegmentRef

@@ -65,7 +65,6 @@ type ScrubState struct {
 	Every time.Duration `json:"-"` // 0 means never
 }
 
-// due reports whether it is time to start a pass.
 func (s *ScrubState) due(now time.Time, every time.Duration) bool {
 	return !s.Running && (s.Began.IsZero() || !now.Before(s.Began.Add(every)))
 }
@@ -75,7 +74,6 @@ func (s *ScrubState) begin(now time.Time, last uint32, hasty bool) {
 	s.Running, s.Hasty, s.At, s.Last, s.Done, s.Began = true, hasty, logstore.ScrubAt{}, last, 0, now.Round(0).UTC()
 }
 
-// recordStep records the result of a step, and ends the pass if it was the last.
 func (s *ScrubState) recordStep(now time.Time, r logstore.Scrubbed) {
 	s.At, s.Done, s.Found = r.Next, s.Done+r.Bytes, s.Found+r.Found
 	if r.Done {
@@ -157,7 +155,7 @@ func (c *scrubber) run() {
 	}
 }
 
-// begin starts a pass if one is due or was requested.
+// begin starts a scrub if one is due, or if the operator asked for one.
 func (c *scrubber) begin(asked bool) {
 	now := c.s.clock.Now()
 	c.mu.Lock()

@@ -65,7 +65,7 @@ func (s *clientSet) applyAccess(list *metadata.Access) {
 	}
 }
 
-// served returns the connected clients, one entry per identity.
+// served returns the connected clients, with one entry for all connections of the same client.
 func (s *clientSet) served() (all []metadata.Served) {
 	s.mu.Lock()
 	alive := make(map[metadata.Caller]bool)
@@ -144,11 +144,11 @@ func (v *Volume) hasUnackedWrites() (unacked bool) {
 	return unacked || v.timedOut.bytes.Load() > 0 && !mutant.On(mutant.NoWaitForFailedWrites)
 }
 
-// receiveAttachments stores r, the client machines that may reconnect, from a lease renewal. list
-// is the access list version that came with r. Call it after applyAccess. A repeat of a version is
-// ignored: the first r is current, as the metadata service rejects updates based on older versions.
-// r is applied later, because renewals must not wait for s.attachments.mu, which spans remote
-// calls.
+// receiveAttachments stores r, the client machines that may reconnect, which a lease renewal
+// delivered along with the access list version in list. Call it after applyAccess. Only the first r
+// of a version counts: it is current, as the metadata service rejects updates based on older
+// versions. r is applied later, because renewals must not wait for s.attachments.mu, which is held
+// across remote calls.
 func (s *clientSet) receiveAttachments(list metadata.AccessNumber, r *metadata.Roll) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

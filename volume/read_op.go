@@ -167,7 +167,8 @@ func (o *readOp) parkLocked() {
 func (o *readOp) claim() bool { return o.claimed.CompareAndSwap(false, true) }
 func (o *readOp) unclaim()    { o.claimed.Store(false) }
 
-// data consumes a reply. It reads the payload directly into dst, verifies it (B3) and passes it on.
+// data handles a segment daemon's reply to a read. It reads the blocks directly into o.dst,
+// verifies them (B3) and passes them on.
 func (o *readOp) data(b *outbox, l *link, typ wire.Type, d *wire.Data, r *wire.Reader) error {
 	if o.dst == nil && typ == wire.TypeRuns {
 		o.handleReply(b, l, d, nil)
@@ -279,7 +280,7 @@ func unpack(dst []byte, runs []wire.Run, packed int) {
 	}
 }
 
-// failed handles a daemon's refusal or failure by trying the next member.
+// failed handles a read that one segment daemon refused or failed, by trying another copy.
 func (o *readOp) failed(b *outbox, l *link, err error, refusal *wire.Refuse) {
 	o.mu.Lock()
 	o.mu.waiting--
@@ -313,9 +314,9 @@ func (o *readOp) staleMembership(r *wire.Refuse) bool {
 		r.Member <= o.g.membership.Load().cfg.Membership
 }
 
-// skipped is called when l's reply to a hedged read was discarded because another daemon replied
-// first. It lets l be asked again, in case the other reply is bad. If that reply has already been
-// rejected, skipped resends the read, because nothing else will.
+// skipped is called when the reply to a hedged read, from the daemon on link l, was discarded
+// because another daemon replied first. It lets l be asked again, in case the other reply is bad.
+// If that reply was already rejected, skipped resends the read, because nothing else will.
 func (o *readOp) skipped(b *outbox, l *link) {
 	o.mu.Lock()
 	o.mu.waiting--
@@ -413,8 +414,8 @@ func (o *readOp) chooseLocked() (m quorum.Member, home, ok bool) {
 	return -1, false, false // no candidate is connected
 }
 
-// cost returns the expected latency of one more read of n blocks from this daemon. A long read
-// waits for each read ahead of it. Short reads are served in batches, so they wait less.
+// cost estimates the latency of one more read of n blocks from this daemon. A large read waits for
+// each read in flight. The daemon serves small reads in batches, so they wait less.
 func (c *readConn) cost(n block.Count) time.Duration {
 	latency, ahead := time.Duration(c.ewma.Load()), c.inFlight.Load()
 	if ahead > 0 {

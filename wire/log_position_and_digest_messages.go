@@ -40,7 +40,7 @@ func (m *Standing) Append(b []byte, tag Tag) []byte {
 	return finish(b, start, 0)
 }
 
-// Decode reads the meta part of a frame. Error kind: Invalid.
+// Decode parses the message from the bytes after the frame header. Error kind: Invalid.
 func (m *Standing) Decode(meta []byte) error {
 	d := decoder{b: meta}
 	n := d.places(placeSize)
@@ -54,7 +54,7 @@ func (m *Standing) Decode(meta []byte) error {
 	return d.end()
 }
 
-// places reads and checks the number of entries that follow, each of size bytes.
+// places decodes and checks a message's count of segment entries, each of which takes size bytes.
 func (d *decoder) places(size int) int {
 	n := int(d.u16())
 	if n == 0 || n > MaxStandings || n*size > len(d.b) {
@@ -84,10 +84,10 @@ type Stand struct {
 
 const standSize = 32
 
-// Standings is the reply to STANDING. Its entries are in the order of the request.
+// Standings answers a Standing query with each segment's log position, in the order of the query.
 //
-//	0  2  stands
-//	2  .  stands
+//	0  2  number of entries
+//	2  .  entries, each a Stand
 type Standings struct {
 	Stands []Stand
 }
@@ -107,7 +107,7 @@ func (m *Standings) Append(b []byte, tag Tag) []byte {
 	return finish(b, start, 0)
 }
 
-// Decode reads the meta part of a frame. Error kind: Invalid.
+// Decode parses the message from the bytes after the frame header. Error kind: Invalid.
 func (m *Standings) Decode(meta []byte) error {
 	d := decoder{b: meta}
 	n := d.places(standSize)
@@ -169,7 +169,7 @@ func (m *Digest) Append(b []byte, tag Tag) []byte {
 	return finish(b, start, 0)
 }
 
-// Decode reads the meta part of a frame. Error kind: Invalid.
+// Decode parses the message from the bytes after the frame header. Error kind: Invalid.
 func (m *Digest) Decode(meta []byte) error {
 	d := decoder{b: meta}
 	m.Identity.decode(&d)
@@ -207,7 +207,7 @@ func (m *Digests) Append(b []byte, tag Tag) []byte {
 	return finish(b, start, 0)
 }
 
-// Decode reads the meta part of a frame. Error kind: Invalid.
+// Decode parses the message from the bytes after the frame header. Error kind: Invalid.
 func (m *Digests) Decode(meta []byte) error {
 	d := decoder{b: meta}
 	n := int(d.u16())

@@ -17,7 +17,7 @@ const (
 	maxTiles = 200
 	// maxShortName is the longest name that fits in a narrow tile.
 	maxShortName = 3
-	// maxListedDisks limits the unhealthy disks that a zone lists beside its squares.
+	// maxListedDisks limits the unhealthy disks listed by name in a zone that is drawn as squares.
 	maxListedDisks = 12
 )
 

@@ -16,10 +16,10 @@ type Known struct {
 	// Silence is the reason why the service is not answering now, or empty if it is.
 	Silence string
 	Events  []metadata.Event // oldest first
-	// Maps holds the group states of the volumes that are being viewed.
+	// Maps holds the health of each protection group, for the volumes that users are viewing.
 	Maps map[block.VolumeID]metadata.VolumeMap
-	// Lines holds the traffic of those volumes, indexed by span. The zero id holds the total of all
-	// volumes.
+	// Lines holds the traffic charts of the volumes that users are viewing, one per time span. The
+	// zero id holds the total of all volumes.
 	Lines map[block.VolumeID][]history.Line
 	// Settings holds the cluster's settings.
 	Settings []metadata.SettingInForce

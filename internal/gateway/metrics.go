@@ -47,7 +47,6 @@ var (
 // has fewer than nbd_request_seconds because there is a histogram for each volume.
 var requestBounds = [...]int{2, 3, 4, 5, 6, 7, 8, 10, 12, 14, 17, 20}
 
-// emitRequests emits r as a latency histogram and a byte counter.
 func emitRequests(ch chan<- prometheus.Metric, r *metadata.Requests, labels ...string) {
 	buckets, count, bounds := make(map[float64]uint64, len(requestBounds)), uint64(0), requestBounds[:]
 	for class, n := range r.Took {

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// maxOrders limits the orders of one round.
+	// maxOrders limits the actions, such as rebuilding a copy, that one planning pass orders.
 	maxOrders = 32
 	// maxJoining limits the copies that a node receives at a time. maxDonations limits the groups
 	// for which a node supplies data to a new copy at a time (H11).
@@ -39,8 +39,8 @@ type Volume struct {
 	metadata.Volume
 	// Told is set if a gateway has the volume open, and has reported which copies are complete.
 	Told bool
-	// Lacking holds the groups that have incomplete copies. More is set if the gateway reported
-	// only the worst ones.
+	// Lacking holds the groups that have incomplete copies. More is set if there are further such
+	// groups, because the gateway reported only the worst ones.
 	Lacking map[block.PGIndex]metadata.Lack
 	More    bool
 	// Idle is set if no process has the volume open, so its membership changes make no progress.
@@ -62,7 +62,7 @@ type Cancel struct {
 	PG     metadata.PGConfig
 }
 
-// Plan is the result of a round. All its orders are meant to be carried out together.
+// Plan holds the actions that one planning pass orders. They are meant to be carried out together.
 type Plan struct {
 	GiveUp, TakeBack []block.NodeID
 	Cancel           []Cancel
@@ -70,14 +70,14 @@ type Plan struct {
 	Reduce           []Reduce
 	Restore          []Restore
 	Rebuild          []Rebuild
-	// Crowded are disks that are too full, and that neither moves nor rebuilds relieve (H30).
+	// Crowded lists overfull disks that moving or rebuilding copies cannot relieve (H30).
 	Crowded []block.NodeID
 	// Idle are the volumes that need a repair worker, the most urgent first.
 	Idle []block.VolumeID
 	// Waiting are detached volumes with membership changes that the operator began. They do not get
 	// a repair worker at once, because a client may be about to open them.
 	Waiting []block.VolumeID
-	// Findings describe, for display, the nodes that copies are leaving or would leave.
+	// Findings tell the operator about each node whose copies are being, or would be, moved elsewhere.
 	Findings []metadata.Repair
 	// Balance is the progress of the requested rebalance. Balanced is set when it is done.
 	Balance  metadata.Balance
@@ -89,14 +89,13 @@ func (p *Plan) Orders() int {
 	return len(p.GiveUp) + len(p.TakeBack) + len(p.Cancel) + len(p.Begin) + len(p.Reduce) + len(p.Restore) + len(p.Rebuild)
 }
 
-// reason explains to the operator why copies are not moving. Commands in its text are marked as for
-// metadata.NewProblem.
+// reason explains to the operator why a node's copies are not being moved or rebuilt. Its text
+// marks suggested commands in the way that metadata.NewProblem expects.
 type reason struct {
 	text string
 	code metadata.Obstacle
 }
 
-// round holds the working state of one pass over the cluster.
 type round struct {
 	w         *Watch
 	now       time.Duration
@@ -120,9 +119,9 @@ type round struct {
 	takers            *placement.Takers       // nil until first used
 }
 
-// Round runs one planning pass, and returns what should be done now. The nodes and volumes are
-// those of the committed state, with heartbeats and gateway reports filled in. The caller must
-// first pass the nodes to See.
+// Round runs one planning pass, and returns the repairs and moves to begin now. nodes and volumes
+// come from the committed state, with heartbeats and gateway reports filled in. The caller must
+// first call w.See with the nodes.
 func (w *Watch) Round(now time.Duration, committed *state.State, nodes []metadata.Node, volumes []Volume, rules Rules) Plan {
 	r := w.newRound(now, committed, nodes, volumes, rules)
 	r.reviewNodes()
@@ -177,10 +176,10 @@ func (r *round) anyBusy(pg *metadata.PGConfig) bool {
 	return slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return r.busy(s.Node) })
 }
 
-// mayChange reports whether another group of the volume may begin a change.
+// mayChange reports whether the volume is below its limit of concurrent membership changes.
 func (r *round) mayChange(v *Volume) bool { return r.changing[v.ID] < metadata.MaxChanging }
 
-// changeable returns a group if the state machine would accept a change of it now (L9).
+// changeable returns a group's configuration, and whether a membership change may begin now (L9).
 func (r *round) changeable(v *Volume, index block.PGIndex) (metadata.PGConfig, bool) {
 	pg, placed, err := r.committed.Group(v.ID, index)
 	return pg, err == nil && placed && r.committed.Of(v.ID).MayBeginChange(index) == nil
@@ -220,7 +219,6 @@ func (r *round) memberInMaintenance(pg *metadata.PGConfig, leaving block.NodeID)
 	return pg.Segments[i].Node
 }
 
-// maintenanceReason returns the message for copies that wait for a node in maintenance.
 func maintenanceReason(id block.NodeID) string {
 	return fmt.Sprintf("node %s is in maintenance: copies move when the maintenance ends", id)
 }
@@ -247,8 +245,9 @@ type groupScanner struct {
 	pause     func()
 }
 
-// affected yields, in index order, the groups of a volume that have a copy on a marked node (the
-// first of m's two node sets), and have no membership change in progress.
+// affected yields, in index order, the groups of a volume that have no membership change in
+// progress, and have a copy on one of the nodes sought, which are the first of the two node sets in
+// m.
 func (gs groupScanner) affected(id block.VolumeID, m state.Marks) iter.Seq[state.Seen] {
 	return func(yield func(state.Seen) bool) {
 		if on, _ := gs.committed.Of(id).On(&m); on == 0 {
@@ -261,7 +260,8 @@ func (gs groupScanner) affected(id block.VolumeID, m state.Marks) iter.Seq[state
 }
 
 // returned yields the groups of a volume that have dropped a failed zone and can add it back,
-// because all their dropped copies are on marked nodes (the first node set of the argument there).
+// because the nodes of all dropped copies are back. The caller passes such nodes as the first set
+// in Marks.
 func (gs groupScanner) returned(id block.VolumeID, there state.Marks) iter.Seq[block.PGIndex] {
 	return func(yield func(block.PGIndex) bool) {
 		for from, more := block.PGIndex(0), true; more; gs.pause() {

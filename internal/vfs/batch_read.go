@@ -19,7 +19,7 @@ type Span struct {
 	// N and Err are the result, as returned by ReadvAt.
 	N   int
 	Err error
-	// open is the file to read: s.File, or its underlying file if pooled. It is nil between reads.
+	// open is the handle to read from: File, or the real file behind a pooled one. Nil between reads.
 	open File
 }
 
@@ -43,8 +43,8 @@ func ReadSpans(spans []Span) {
 	}
 }
 
-// holdSpans opens the spans' files and keeps them open. It stops early if a pool has no more room.
-// It returns the number of leading spans that it handled, which is at least one.
+// holdSpans opens the file of each read in spans, and keeps it open. It stops early if a pool of
+// file descriptors is exhausted. It returns how many spans it handled, which is at least one.
 func holdSpans(spans []Span) int {
 	for i := range spans {
 		s := &spans[i]
@@ -68,7 +68,6 @@ func (s *Span) release() {
 	s.open = nil
 }
 
-// read reads the span, unless its file could not be opened.
 func (s *Span) read() {
 	if s.open != nil {
 		s.N, s.Err = s.open.ReadvAt(s.Bufs, s.Off)
@@ -213,8 +212,8 @@ func (q *aioQueue) read(spans []Span) {
 	}
 }
 
-// load fills in the requests. Passing addresses to the kernel is safe because Go heap memory does
-// not move.
+// load builds a kernel read request for each span. Passing buffer addresses to the kernel is safe
+// because Go heap memory does not move.
 func (q *aioQueue) load(spans []Span) {
 	q.vecs = q.vecs[:0]
 	for i := range spans {

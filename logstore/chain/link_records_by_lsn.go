@@ -62,7 +62,7 @@ type Chain[T any] struct {
 	// pending holds the records that lack a predecessor. waiting indexes their LSNs by Prev.
 	pending map[block.LSN]Entry[T]
 	waiting map[block.LSN][]block.LSN
-	// unswept counts the calls that sweepPending has skipped, to amortize its cost, since it last ran.
+	// unswept counts the sweepPending calls skipped since it last scanned the pending records.
 	unswept int
 }
 
@@ -266,7 +266,7 @@ func (c *Chain[T]) link(e Entry[T], ev Events[T]) {
 	}
 }
 
-// wins reports whether the branch that ends at top replaces c.path. The highest LSN wins.
+// wins reports whether the fork that ends at LSN top replaces the visible one. The higher LSN wins.
 func (c *Chain[T]) wins(top block.LSN) bool {
 	if !mutant.On(mutant.HighestChild) {
 		return top > c.SCL()
@@ -282,7 +282,7 @@ func (c *Chain[T]) wins(top block.LSN) bool {
 	return i == len(c.Path()) || first.LSN > c.Path()[i].LSN
 }
 
-// adopt switches c.path to the fork that ends at top. Displaced records go to c.branches.
+// adopt makes the fork that ends at LSN top visible to reads, and annuls the records it displaces.
 func (c *Chain[T]) adopt(top block.LSN, ev Events[T]) {
 	var add []Entry[T]
 	at := top

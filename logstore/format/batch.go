@@ -54,7 +54,7 @@ const (
 	SumSize = 4
 	// EncryptedSize is the size of the metadata of an encrypted page.
 	EncryptedSize = SumSize + block.CipherMetaSize
-	// SourceSize is the size of the source location that a RELOC adds.
+	// SourceSize is the size of a block's old location in a RELOC, the record of a cleaner's move.
 	SourceSize = 8
 )
 
@@ -294,8 +294,8 @@ func (f *Frame) Holder(page PageNo) (Logged, bool) {
 	return Logged{}, false
 }
 
-// SealsOf fills dst with the cipher metadata of consecutive blocks, starting at page from. It
-// reports whether f has all of it.
+// SealsOf fills dst with the nonces and tags of consecutive encrypted blocks, the first of which is
+// at the given page. It reports whether the batch header f has them all.
 func (f *Frame) SealsOf(from PageNo, dst []block.CipherMeta) bool {
 	end, got := from+PageNo(len(dst)), 0
 	for _, r := range f.Each() {
@@ -307,7 +307,7 @@ func (f *Frame) SealsOf(from PageNo, dst []block.CipherMeta) bool {
 	return got == len(dst)
 }
 
-// FrameID holds the values that a valid frame at a given position must contain.
+// FrameID is what a batch header must say about its own file and position in order to be valid.
 type FrameID struct {
 	File  FileSeq
 	Nonce Nonce
@@ -320,7 +320,7 @@ func (id FrameID) Begun(p []byte) bool {
 	return string(p[:4]) == BatchMagic && (Nonce(binary.LittleEndian.Uint64(p[8:])) == id.Nonce || mutant.On(mutant.StaleFrame))
 }
 
-// place reports whether f names the file and page that it was read from.
+// place reports whether batch header f names the file and page that it was actually read from.
 func (id FrameID) place(f *Frame) bool {
 	file := f.File == id.File || mutant.On(mutant.StaleFrame)
 	return file && (f.Page == id.Page || mutant.On(mutant.ChecksumOmitsOffset))

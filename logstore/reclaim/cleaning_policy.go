@@ -7,7 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// Candidate is a log file that may be cleaned.
+// Candidate is a log file that the cleaner may reclaim by moving its live blocks elsewhere.
 type Candidate struct {
 	Seq   format.FileSeq
 	Pages format.PageNo // length of the file
@@ -40,8 +40,9 @@ type Choice struct {
 	Into   Moves          // how often the open cold file's blocks were moved; 0 matches any
 }
 
-// sameMovesBias keeps blocks of similar lifetime together. The cleaner prefers a file whose blocks
-// were moved as often as those it is now writing, unless another scores this many times as high.
+// sameMovesBias keeps blocks of similar lifetime together. The cleaner prefers a log file whose
+// blocks have survived as many cleanings as those in its current output file, unless another file's
+// score is higher by this factor.
 const sameMovesBias = 1.4
 
 // Of returns the index of the best candidate to clean next, or false if there is none. If may is
@@ -112,8 +113,8 @@ func (r Room) Brake() bool { return r.Free < r.slowBelow() }
 // MostTogether limits the number of files that are freed at once.
 const MostTogether = 16
 
-// Together returns how many files to free at once. Files are freed in groups because each round of
-// freeing causes file system work that delays clients.
+// Together returns how many emptied log files the cleaner frees at once. It frees them in batches
+// because each round of freeing causes file system work that delays clients.
 func (r Room) Together() int { return min(MostTogether, 1+max(0, r.Free-r.Reserve)/3) }
 
 // maxPause is the cleaner's pause between chunks of work, while clients write and space is ample.

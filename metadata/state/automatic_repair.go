@@ -130,8 +130,8 @@ type Load struct {
 	Goes  block.ByteCount // data that the node still has, but will drop
 }
 
-// Loads returns the load of every node. The argument has maps each volume to the average size of
-// one of its copies. Copies of deleted volumes are left out.
+// Loads estimates how much data each node holds, given the average size of one copy of each volume.
+// Copies of permanently deleted volumes are left out.
 func (s *State) Loads(has map[block.VolumeID]block.ByteCount) map[block.NodeID]Load {
 	all := make([]Load, s.next)
 	for _, v := range s.volumes.byID {
@@ -162,8 +162,8 @@ func (s *State) Loads(has map[block.VolumeID]block.ByteCount) map[block.NodeID]L
 	return loads
 }
 
-// replaces calls tell with the segment that is leaving the group and the one that replaces it. The
-// group must be in the middle of such a replacement, with two quorum sets of equal size.
+// replaces passes the group's leaving segment and its replacement to the callback. The group must
+// be in the middle of such a replacement, with old and new quorum sets of equal size.
 func (g *group) replaces(tell func(leaves, joins *segment)) {
 	last := len(g.segments) - 1 // the joining segment is last; see jointSets
 	for _, i := range g.sets[0] {

@@ -41,7 +41,7 @@ func (g *group) smaller() []uint8 {
 
 func (g *group) zoneOf(seg segment) block.Zone { return g.volume.nodes.byNumber[seg.node].zone }
 
-// omitsZone reports whether one of the group's quorum sets lacks exactly the segments in zone.
+// omitsZone reports whether the group has a quorum set of exactly its segments outside the zone.
 func (g *group) omitsZone(zone block.Zone) bool {
 	small := g.smaller()
 	for i, seg := range g.segments {
@@ -79,8 +79,8 @@ func (v *Volume) beginReduce(c *pb.BeginReduce) Result {
 	return Result{PG: g.view()}
 }
 
-// groupToBegin is like groupToChange, for a command that begins a change. Error kinds: as for
-// groupToChange; Held.
+// groupToBegin returns the group that c names, if it may begin a membership change. Error kinds: as
+// for groupToChange; Held.
 func (v *Volume) groupToBegin(c *pb.GroupChange) (*group, error) {
 	g, err := v.groupToChange(c)
 	if err == nil {
@@ -108,8 +108,9 @@ func (g *group) outside(zone block.Zone) (rest []uint8) {
 	return rest
 }
 
-// worthReducing checks that dropping zone lowers the group's write quorum. If it does not, the
-// segments in rest tolerate no more failures than they do now. Error kinds: NotFound, Invalid.
+// worthReducing checks that dropping a zone, which leaves the segments in rest, lowers the group's
+// write quorum. Otherwise the group would tolerate no more failures. Error kinds: NotFound,
+// Invalid.
 func (g *group) worthReducing(rest []uint8, zone block.Zone) error {
 	v := g.volume
 	if len(rest) == len(g.segments) {
@@ -122,9 +123,9 @@ func (g *group) worthReducing(rest []uint8, zone block.Zone) error {
 	return nil
 }
 
-// beginRestore begins to add the segments of a dropped zone back to the quorum set. Recovery relies
-// on their data only once they have caught up (R25, R26). A group that is not reduced, or is being
-// restored, is left unchanged.
+// beginRestore begins to add a zone that a group dropped during an outage back to its quorum set.
+// Recovery relies on that zone's segments only once they have caught up (R25, R26). A group that
+// has dropped no zone, or is already adding it back, is left unchanged.
 func (v *Volume) beginRestore(c *pb.BeginRestore) Result {
 	if g := v.group(block.PGIndex(c.GetGroup().GetPg())); g != nil && (g.smaller() == nil || g.joint() && len(g.sets[0]) < len(g.sets[1])) {
 		return Result{PG: g.view()}
@@ -150,8 +151,8 @@ func (g *group) takeOut(set []uint8) {
 	}
 }
 
-// replaceOut replaces a segment that is outside the quorum set with a new one. Neither counts
-// toward a quorum, so this is safe in one step.
+// replaceOut replaces a segment that was dropped from the quorum set, along with its zone, by a new
+// one. Neither counts toward a quorum, so this is safe in one step.
 func (g *group) replaceOut(out int, joining segment) {
 	g.leaves(g.segments[out])
 	g.segments[out] = joining

@@ -44,9 +44,8 @@ type Journal struct {
 	draft            draft
 	follows          pack.Name
 	packs            pack.Number
-	// touched holds the groups whose position (last backed-up LSN) has changed since the last
-	// restore point. moved holds the groups whose position at the last restore point is not in any
-	// pack yet.
+	// touched holds the groups whose last backed-up LSN has changed since the last restore point.
+	// moved holds those whose LSN as of the last restore point has not been written to a pack yet.
 	touched, moved map[block.PGIndex]bool
 }
 
@@ -88,9 +87,9 @@ func New(cfg Config) *Journal {
 	return j
 }
 
-// Below sets the origin that future restore points refer to: the restore point that the volume was
-// made from, which supplies the blocks not copied yet. o is nil if there is none. If lacks is not
-// empty, future points are marked incomplete, with lacks as the reason.
+// Below sets the restore point that the volume was made from, or nil. Future restore points refer
+// to it for the blocks that the volume has not copied yet. A non-empty lacks marks them as
+// incomplete, and gives the reason.
 func (j *Journal) Below(o *pack.Origin, lacks string) { j.origin, j.incompleteReason = o, lacks }
 
 // Placed records that a group exists, which means that it has copies in the cluster.
@@ -103,9 +102,10 @@ func (j *Journal) Placed(g block.PGIndex) {
 	}
 }
 
-// Unplaced records that a group is in the backup but has no copies in the cluster. The caller must
-// have overwritten all of the group's backed-up blocks, by calling Read. If the group gets copies
-// later, its backup starts from its first record.
+// Unplaced resets the backup of a group that has no copies in this cluster, but has blocks in the
+// backup, for example because another cluster uploaded them. The caller must first overwrite all
+// those blocks through j.Read. If the group gets copies later, its backup starts from its first
+// record.
 func (j *Journal) Unplaced(g block.PGIndex) {
 	x := j.groups[g]
 	x.at, x.consistentAt = 0, 0
@@ -131,7 +131,7 @@ func (j *Journal) Opened(g block.PGIndex, end block.LSN) {
 	j.updateReady(g)
 }
 
-// updateReady records whether a group keeps restore points from being complete (K4).
+// updateReady records whether a group's backup lags, which makes restore points incomplete (K4).
 func (j *Journal) updateReady(g block.PGIndex) {
 	x := j.groups[g]
 	if x.state == Linked && x.at >= x.consistentAt || mutant.On(mutant.LaggingGroupCounts) {
@@ -186,9 +186,9 @@ func (j *Journal) Take(g block.PGIndex, after, upTo block.LSN, changes []Change)
 	return nil
 }
 
-// Read adds blocks that were read from a group as of LSN at, bypassing the records that wrote them.
-// These blocks are newer than the rest of the group's backup, so the backup is consistent again
-// only once it has all changes up to the given LSN.
+// Read adds to the backup blocks that were read from a group as of the given LSN, rather than taken
+// from its log records. They are newer than the rest of the group's backup, which is therefore
+// consistent again only once it has all changes up to that LSN.
 func (j *Journal) Read(g block.PGIndex, at block.LSN, changes []Change) {
 	x := j.groups[g]
 	x.consistentAt = max(x.consistentAt, at)
@@ -197,8 +197,8 @@ func (j *Journal) Read(g block.PGIndex, at block.LSN, changes []Change) {
 	j.updateReady(g)
 }
 
-// Skip advances a group's position to the LSN to without adding records. The caller must have
-// passed to Read every block that changed up to that LSN.
+// Skip marks a group as backed up through the given LSN, without adding its log records. The caller
+// must have passed every block that changed up to that LSN to j.Read.
 func (j *Journal) Skip(g block.PGIndex, to block.LSN) {
 	x := j.groups[g]
 	x.at = to

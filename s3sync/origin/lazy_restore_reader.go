@@ -37,7 +37,7 @@ type Config struct {
 	Unlock view.Unlock // for encrypted volumes
 	Clock  clock.Clock
 	Logger *slog.Logger
-	// Bulk limits the gateway's background reads of the store. If it is nil, New sets its own limit.
+	// Bulk limits the gateway's background reads of the backup store. If it is nil, a default applies.
 	Bulk *packread.Reader
 }
 
@@ -53,7 +53,7 @@ type Origin struct {
 	scope  *packread.Scope
 }
 
-// New returns an Origin. It makes no request to the store yet.
+// New returns a reader of the restore point that a volume was made from. It sends no request yet.
 func New(cfg Config, of metadata.Origin) *Origin {
 	o := &Origin{cfg: cfg, of: of, scope: cfg.Bulk.Scope()}
 	o.ctx, o.cancel = context.WithCancel(context.Background())
@@ -105,8 +105,8 @@ func (o *Origin) index(ctx context.Context, g block.PGIndex) (*view.Index, error
 	return o.groups.get(ctx, g, func() (*view.Index, error) { return v.Index(g) })
 }
 
-// retryIfPackMissing repeats an operation once if a pack is missing, after reading the history again: a compaction
-// may have replaced the pack (K14).
+// retryIfPackMissing calls do. If that finds a pack missing, it drops the cached list of packs and
+// calls do once more, because a compaction may have replaced the pack (K14).
 func (o *Origin) retryIfPackMissing(do func() error) error {
 	err := do()
 	if !errors.Is(err, block.NotFound) || o.ctx.Err() != nil {
@@ -118,7 +118,7 @@ func (o *Origin) retryIfPackMissing(do func() error) error {
 	return do()
 }
 
-// Groups returns the groups that may have data.
+// Groups returns the protection groups that may have data at the restore point.
 func (o *Origin) Groups(ctx context.Context) ([]block.PGIndex, error) {
 	var all []block.PGIndex
 	if err := o.await(ctx, func() error {
@@ -174,7 +174,7 @@ func (o *Origin) ReadCached(ctx context.Context, g block.PGIndex, first block.In
 	return read, nil
 }
 
-// read runs a read with its own buffer, because the read may outlast the call.
+// read uses a private buffer, because a canceled read may continue after the call returns.
 func (o *Origin) read(ctx context.Context, g block.PGIndex, to []byte, read func(x *view.Index, buf []byte) error) error {
 	buf := make([]byte, len(to))
 	err := o.await(ctx, func() error {

@@ -162,7 +162,7 @@ func decodeTable(b []byte, first MomentNumber, groupBlocks uint64) (*Table, erro
 	return t, nil
 }
 
-// order compares two runs in the sort order of a table.
+// order sorts block ranges by first block, and then by restore point, newest first.
 func order(a, b *Run) int {
 	return cmp.Or(cmp.Compare(a.Block, b.Block), cmp.Compare(b.Moment, a.Moment))
 }

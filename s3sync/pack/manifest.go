@@ -28,10 +28,10 @@ type Manifest struct {
 	Runs       []Merged
 	Positions  []Position
 	Condemned  []Condemned
-	// Lost lists the periods whose restore points the store has lost. Each entry is the time of the
-	// last point before such a period, which lasts until the next point in the store.
+	// Lost lists the periods whose restore points are missing from the backup. Each entry is the time
+	// of the last restore point before such a period, which lasts until the next surviving one.
 	Lost []time.Time
-	// LogDigest is the digest of the last compacted pack, which Log names. Set the two together.
+	// LogDigest is the digest of the last compacted pack, named by the Log field. Set both together.
 	LogDigest Digest
 	Gaps      []Gap
 }
@@ -82,7 +82,6 @@ func (p *Points) Add(m Moment) {
 	}
 }
 
-// toSeconds encodes an optional time. The zero time becomes 0.
 func toSeconds(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
@@ -128,7 +127,7 @@ func pointsFrom(x *packpb.Points) (*Points, error) {
 	return p, nil
 }
 
-// File describes one pack of a run.
+// File describes one of the packs that a compaction produced.
 type File struct {
 	Name                  Name
 	Size                  block.ByteCount

@@ -40,8 +40,9 @@ func (t *Table) All() []Want {
 	return all
 }
 
-// Spans sorts wants by their place in the pack, and groups nearby chunks into spans of at most
-// limit bytes. A span has at least one chunk, so a limit of 0 returns one span per chunk.
+// Spans plans the range requests that fetch the wanted blocks. It sorts wants by position in the
+// pack, and merges nearby compressed chunks into spans of at most limit bytes. A span has at least
+// one chunk, so a limit of 0 returns one span per chunk.
 func (t *Table) Spans(wants []Want, limit block.ByteCount) []Span {
 	chunkOf := func(w Want) int { return t.Runs[w.Run].chunk }
 	slices.SortFunc(wants, func(a, b Want) int {
@@ -113,7 +114,8 @@ func (p *Pack) Decode(t *Table, s Span, stored []byte, visit func(w Want, data [
 	return nil
 }
 
-// checkBlocks splits the data of w into intact stretches and single damaged blocks.
+// checkBlocks verifies checksums. It passes runs of good blocks to visit, and each bad one to
+// damaged.
 func checkBlocks(r *Run, w Want, data []byte, visit func(Want, []byte) error, damaged func(Want, error) error) error {
 	for w.Count > 0 {
 		n := block.Count(0)
@@ -151,7 +153,8 @@ func (p *Pack) chunk(c *chunk, stored []byte) ([]byte, error) {
 	return b, err
 }
 
-// ErrFiller is the cause of a read error for a block that Filler replaced.
+// ErrFiller means that a block was already damaged when compacted, and only a placeholder is
+// stored.
 var ErrFiller = errors.New("it was already damaged when the backup was compacted")
 
 const fillerText = "SXT LOST BLOCK\n"

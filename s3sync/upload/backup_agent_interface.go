@@ -17,7 +17,6 @@ import (
 // API.
 func (a *Archive) Control() uploadapi.Control { return control{a} }
 
-// control implements uploadapi.Control, which documents its methods.
 type control struct{ a *Archive }
 
 func (c control) Open(v uploadapi.Volume) volume.Backup { return c.a.open(v) }

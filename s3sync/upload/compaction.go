@@ -40,12 +40,12 @@ type compactionSchedule struct {
 	// retention policy of that check, or zero if there has been none.
 	examined time.Duration
 	policy   retention.Policy
-	// seen is the session's status at the last successful compaction. left is that compaction's
-	// result, which includes how many log packs and bytes it left uncompacted.
+	// seen is the upload's status at the last successful compaction. The field left is that
+	// compaction's result, which includes how many packs and bytes remain uncompacted.
 	seen Status
 	left expiry.Result
-	// After a failure, the next attempt waits until the time retry. pause doubles with each
-	// failure.
+	// retry is the earliest time for the next compaction after a failed one. pause is the backoff,
+	// which doubles with each failure.
 	retry, pause time.Duration
 }
 
@@ -63,7 +63,6 @@ func (c *compactionSchedule) due(now time.Duration, st Status, p *Plan) (due, ex
 	return examine || full, examine
 }
 
-// note updates the schedule with the outcome of a compaction attempt.
 func (c *compactionSchedule) note(now time.Duration, st Status, p *Plan, r expiry.Result, examine bool, err error) {
 	if err != nil || examine && !r.Examined {
 		c.pause = min(max(2*c.pause, compactCheckInterval), interval(p))
@@ -140,14 +139,15 @@ func (s *session) newCompactor() (*compactor.Compactor, *compactjob.Authority) {
 // legacyCalls provides a compactor's callbacks in a cluster that keeps no backup records.
 type legacyCalls struct{ tap uploadapi.Volume }
 
-// named returns the pinned restore points.
+// named returns the restore points that snapshots refer to, which compaction must keep.
 func (t legacyCalls) named(ctx context.Context, before time.Time) ([]pack.MomentNumber, error) {
 	all, err := t.tap.Forget(ctx, before)
 	return sliceutil.Map(all, func(n metadata.Snapshot) pack.MomentNumber { return n.Moment }), err
 }
 
-// looked is called with the oldest remaining restore point. It releases the encryption keys, and
-// the restore point that the volume was made from, once the backup no longer needs them.
+// looked is called after the compactor has looked for expired data, with the oldest remaining
+// restore point. It releases the old encryption keys, and the restore point that the volume was
+// made from, once the backup no longer needs them.
 func (t legacyCalls) looked(ctx context.Context, oldest pack.Moment, whole bool) error {
 	if k := t.tap.Keys(); k != nil && len(k.Numbers) > 1 {
 		if err := t.tap.Oldest(ctx, oldest.LSN.Epoch()); err != nil {

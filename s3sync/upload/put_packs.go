@@ -17,8 +17,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// confirmAll is a time later than any restore point. Passing it to Journal.Pack asserts that the
-// gateway held the volume's lease at all of the pack's restore points (K2).
+// confirmAll is a time later than any restore point. Passing it to Journal.Pack declares that the
+// gateway still held the volume's lease when it took each restore point in the pack (K2).
 const confirmAll = 1<<63 - 1
 
 // pendingPack is a pack that was built, but is not stored yet or waits for an earlier pack to be
@@ -93,9 +93,9 @@ func (s *session) buildPack(last bool) {
 	s.dispatchLocked()
 }
 
-// dueLocked reports whether the waiting restore points should become a pack. While all upload slots
-// are busy, restore points accumulate until they fill a pack. When the gateway is short of memory,
-// they do not wait for Plan.Every.
+// dueLocked reports whether the restore points that await upload should now become a pack. While
+// all upload slots are busy, they accumulate until they fill a pack. When the gateway is short of
+// memory, they do not wait for the usual interval (Plan.Every).
 func (s *session) dueLocked() bool {
 	j := s.mu.journal
 	urgent := s.mu.request.point != 0 || s.a.cfg.Clock.Now().Sub(s.mu.began) >= s.backup.every() || s.a.exceeds(0, 2)
@@ -204,8 +204,8 @@ func (s *session) advanceLocked() {
 // compareStep is how much of a stored pack isStored reads at a time.
 const compareStep = 8 * block.MiB
 
-// isStored reports whether the store has object under key. It compares every byte: the checksums
-// in the trailer do not identify the data (L8).
+// isStored reports whether the store has exactly these bytes under key. It compares every byte,
+// because two different packs can have the same checksums in their trailers (L8).
 func (s *session) isStored(key objstore.Key, object []byte) (bool, error) {
 	offset := block.ByteCount(0)
 	for want := range slices.Chunk(object, int(compareStep)) {
@@ -239,7 +239,6 @@ func (t *compressionPolicy) note(took, used time.Duration) {
 	t.busy = took > used+used/2+time.Millisecond
 }
 
-// measureCPU runs work and returns the CPU time that it used.
 func measureCPU(work func()) (used time.Duration, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

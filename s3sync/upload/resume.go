@@ -86,14 +86,14 @@ func (s *session) readRecord(ctx context.Context) (record.Record, error) {
 	return rec, err
 }
 
-// resumer is the state that the attempts to begin a session share.
+// resumer holds state across the retries of starting a volume's upload session.
 type resumer struct {
 	*session
 	loss   suspectedLoss
 	proven bool // an object was missing for long enough to count as lost
 }
 
-// attempt begins the session, or returns why it cannot yet.
+// attempt tries once to begin the upload session.
 func (r *resumer) attempt() error {
 	if err := r.ctx.Err(); err != nil {
 		return err
@@ -130,8 +130,8 @@ func (r *resumer) attempt() error {
 	return r.install(&p)
 }
 
-// begin finds the end of the history in the store, and registers a session with a new epoch and
-// writer ID with the metadata service (K31).
+// begin finds where the volume's backup ends in the store. It then registers an upload session,
+// which has a new epoch and writer ID, with the metadata service (K31).
 func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	o := &r.a.cfg.Uplink
 	rule := uploadapi.Rule(&rec)
@@ -150,8 +150,8 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	if f := client.PackOf(found.Foreign); f != (record.Pack{}) && (rec.Judge(f) == record.Foreign || !rec.Repair().Reset) {
 		return startPlan{}, r.reportForeign(rec, found.Foreign)
 	}
-	// A fenced gateway's last packs can reach the store after the volume's backup was deleted. The
-	// packs before them are then missing because of the deletion, and were not lost.
+	// If the backup was deleted and a fenced gateway's last packs arrived afterwards, the packs before
+	// them are missing because of the deletion. Do not report them as lost.
 	deleted := rec.Fenced && rec.Incomplete && rec.Head == (record.Head{}) && !rec.OwesAdoption()
 	if found.Lost != "" && !deleted && !slices.Contains(reported, found.Lost) {
 		within := record.LostAfter
@@ -163,15 +163,15 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 		if !r.proves(found.Lost, within) {
 			return startPlan{}, r.suspect(found.Lost)
 		}
-		// Report the damage first. Registering the session (Begin) resets the metadata service's record
-		// of the backup to before the lost object.
+		// Report the lost object before registering the upload session, because registering rewinds the
+		// metadata service's record of the backup to before that object.
 		d := record.Damage{Object: string(found.Lost), Detail: "the object is missing or unreadable"}
 		if rec, err = o.Records.ReportDamage(r.ctx, rec.Generation, rec.Volume, d); err != nil {
 			return startPlan{}, err
 		}
 	}
-	// The backup is not intact if its last pack is from a session that has been replaced. That happens
-	// if that session began a full re-upload whose manifest arrived after the takeover.
+	// The backup is not intact if its last pack is from a fenced upload session. That happens if such
+	// a session began a full re-upload, and its manifest reached the store after the fencing.
 	wrote := r.backup.lastBuilt()
 	intact := found.Lost == "" && found.Foreign == pack.Name{} && (found.End.Name == pack.Name{} || rule.Judge(found.End.Name) == packchain.Eligible)
 	reset := !intact || rec.Repair().Reset && !found.End.Resetting()
@@ -255,7 +255,7 @@ func (s *session) reportForeign(rec record.Record, foreign pack.Name) error {
 		s.store, foreign, s.tap.Volume().Name, advice)
 }
 
-// startPlan is how a session continues a history.
+// startPlan says where and how a new upload session continues a volume's existing backup.
 type startPlan struct {
 	found   *packchain.Survey
 	self    record.Session
@@ -265,8 +265,8 @@ type startPlan struct {
 	owed    []record.Damage // the damage reports from before Begin
 }
 
-// planStart decides how a session continues the history that was found in the store. highest is the
-// highest restore point number in the metadata service.
+// planStart decides how a new upload session continues the backup that was found in the store.
+// highest is the highest restore point number that the metadata service knows.
 func planStart(found *packchain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset bool) startPlan {
 	end := &found.End
 	p := startPlan{found: found, self: self, journal: journal.Config{
@@ -276,12 +276,12 @@ func planStart(found *packchain.Survey, self record.Session, wrote lastPack, hig
 	sameNames := client.PackOf(wrote.name).Session() == self
 	switch {
 	case sameNames && wrote.name != end.Name:
-		// An earlier session built packs that the store does not list. They may still arrive, so continue
-		// after them instead of reusing their names.
+		// An earlier upload session sent packs that the store does not list. They may still arrive, so
+		// continue after them instead of reusing their names.
 		p.journal.Follows = wrote.name
 	case reset && !sameNames:
-		// A full re-upload writes a manifest that lists this session's pack 1 as already compacted, which
-		// atomically hides all older packs from readers. Pack 1 itself is never written.
+		// To start a full re-upload, name a pack 1 that is never written. The new manifest lists it as
+		// the last compacted pack, which atomically hides all older packs from readers.
 		p.journal.Follows = pack.Name{Epoch: self.Epoch, Number: 1, Writer: p.journal.Writer}
 	case reset:
 	case end.Name == pack.Name{} || p.journal.Moment == end.Last:

@@ -14,8 +14,8 @@ import (
 // repairs tracks a session's progress in repairing the damage reported in the volume's backup
 // record (K39). A repair uploads the damaged blocks again from the volume.
 type repairs struct {
-	// accepted is the number of the last damage report that the session has started on. done is the
-	// number of the last report whose repair is in a stored, complete restore point.
+	// Reports of damage in the backup are numbered. accepted is the last one whose re-upload has
+	// started, and done is the last one whose re-upload is in a stored, complete restore point.
 	accepted, done record.DamageNumber
 	unread         map[block.PGIndex][]blocks // still to be read from the volume
 	// after is the last restore point that may predate the re-upload of the damaged blocks. due is set

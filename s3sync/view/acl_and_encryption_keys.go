@@ -42,8 +42,8 @@ const (
 
 func (v Volume) numberedPrefix(folder string) string { return pack.Root(v.Cluster, v.ID) + folder }
 
-// putNumbered stores a numbered access list or set of keys. The number is inverted in the key, so
-// that the store lists the newest object first, as it does for packs.
+// putNumbered stores one revision of a volume's access list or encryption keys. The revision number
+// is inverted in the object's name, so that the store lists the newest first.
 //
 // It stores nothing and fails with NotFound if the store has no objects of the volume. This also
 // keeps it from writing into the empty mount point of an unmounted store, which would then be
@@ -60,7 +60,8 @@ func (v Volume) putNumbered(ctx context.Context, folder string, number uint64, t
 	if err := v.Store.Put(ctx, key, text); !errors.Is(err, block.Exists) {
 		return err
 	}
-	// The key exists. Its content never changes, so an object that differs is damaged: replace it.
+	// This revision is already stored. Revisions never change, so an object that differs is damaged
+	// and must be replaced.
 	there, err := v.Store.Get(ctx, key, 0, block.ByteCount(len(text)))
 	if err == nil && bytes.Equal(there, text) || err != nil && !Unreadable(err) {
 		return err
@@ -71,8 +72,8 @@ func (v Volume) putNumbered(ctx context.Context, folder string, number uint64, t
 	return objstore.Ensure(ctx, v.Store, key, text)
 }
 
-// lastNumbered returns the newest object that putNumbered has stored in a directory, or the zero Object.
-// It ignores stray files (K40).
+// lastNumbered returns the object with the newest revision of a volume's access list or keys,
+// depending on the directory, or the zero Object. It ignores stray files (K40).
 func (v Volume) lastNumbered(ctx context.Context, folder string) (objstore.Object, error) {
 	for o, err := range objstore.All(ctx, v.Store, v.numberedPrefix(folder), "") {
 		name := strings.TrimPrefix(string(o.Key), v.numberedPrefix(folder))

@@ -12,7 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Summary describes a history in a few numbers.
+// Summary describes a volume's backup: its size and the range of its restore points.
 type Summary struct {
 	Name string
 	// Size is what the history takes in the store. VolumeSize is the size at its last restore point.
@@ -21,11 +21,11 @@ type Summary struct {
 	// newest were taken.
 	Count       int
 	First, Last time.Time
-	// Lost and Fallback report a lost object and an unreadable manifest; see History's methods.
+	// Lost is a missing or damaged object that cuts the backup short. Fallback is an unreadable
+	// manifest, in place of which an older one was used.
 	Lost, Fallback Fault
 }
 
-// add extends the summary with p, whose restore points are newer than those added so far.
 func (s *Summary) add(p pack.Points) {
 	if p.Count == 0 {
 		return
@@ -42,8 +42,8 @@ func (s *Summary) addPoint(m pack.Moment) {
 	s.add(p)
 }
 
-// Summary summarizes the history, mostly from memory. It reads a compaction's output from the store
-// only if that has the newest restore point, or may have points written by another cluster.
+// Summary summarizes the volume's backup, mostly from memory. It reads compacted packs from the
+// store only if they have the newest restore point, or may have points written by another cluster.
 func (h *History) Summary() (Summary, error) {
 	s := Summary{Name: h.name, Size: h.Size(), Lost: h.lost, Fallback: h.fallback}
 	for _, l := range h.layers {
@@ -123,8 +123,8 @@ func (p *Packs) summarizeState(ctx context.Context, v Volume, state *State) (Sum
 	return s, err
 }
 
-// summarizeSession summarizes the restore points in log, the consecutive packs of one upload
-// session. It sets only Count, and MinTime and MaxTime to the times of the first and last point.
+// summarizeSession counts the restore points in log, the consecutive packs of one upload session.
+// The result has only that count, and the times of the first and the last point.
 func (p *Packs) summarizeSession(ctx context.Context, v Volume, log []Listed) (pack.Points, error) {
 	packs, err := p.openAll(ctx, v, slices.Compact([]Listed{log[0], log[len(log)-1]}))
 	if err != nil {
@@ -151,7 +151,6 @@ func summarizePacks(packs ...*pack.Pack) (s Summary) {
 	return s
 }
 
-// openAll opens log packs in parallel.
 func (p *Packs) openAll(ctx context.Context, v Volume, log []Listed) ([]*pack.Pack, error) {
 	packs := make([]*pack.Pack, len(log))
 	var tasks errgroup.Group

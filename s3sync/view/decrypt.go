@@ -26,7 +26,6 @@ type Keys struct {
 	ciphers map[wrapped]*crypt.Cipher
 }
 
-// wrapped identifies a volume's wrapped keys in the cache.
 type wrapped struct {
 	volume block.VolumeID
 	keys   string
@@ -56,7 +55,6 @@ func (k *Keys) cipher(i *pack.Info, keys []byte) (*crypt.Cipher, error) {
 	return c, err
 }
 
-// decryptor decrypts the data of one volume.
 type decryptor struct {
 	keys *Keys
 	// newest holds the wrapped keys from the volume's last pack. They include every data key that

@@ -34,7 +34,7 @@ func (h *History) View(m pack.Moment) (*View, error) {
 	return h.view(h.layerOf(m.Number), m)
 }
 
-// view returns the volume as of a restore point in layer i.
+// view returns the volume as of restore point m, which is in the packs of h.layers[i].
 func (h *History) view(i int, m pack.Moment) (*View, error) {
 	v := &View{Moment: m, GroupSize: h.layers[i].groupSize, history: h, decryptor: decryptor{h.volume.Keys, h.keys}, layers: h.layers[:i+1]}
 	if m.Origin == nil {
@@ -155,11 +155,12 @@ type objectError struct {
 
 func (e objectError) Unwrap() error { return e.error }
 
-// Object returns the object's key, and whether its table is unreadable rather than only some data.
+// Object returns the key of the damaged object. table is set if the object's block index is
+// unreadable, rather than only some of its data.
 func (e objectError) Object() (key objstore.Key, table bool) { return e.key, e.table }
 
-// Despite returns a view that skips unreadable blocks and reports them to gap, possibly from several
-// goroutines.
+// Despite returns a copy of v whose reads skip unreadable blocks instead of failing. It reports
+// them to the callback, possibly from several goroutines.
 func (v *View) Despite(gap func(Gap)) *View {
 	all := *v
 	all.gap = gap
@@ -169,8 +170,8 @@ func (v *View) Despite(gap func(Gap)) *View {
 	return &all
 }
 
-// Bytes returns the total amount of data that Group yields for all groups. It reads the packs'
-// tables.
+// Bytes returns how much data the volume has at the restore point, not counting zeroed ranges. It
+// reads the packs' block indexes from the store.
 func (v *View) Bytes() (block.ByteCount, error) {
 	groups, err := v.Groups()
 	if err != nil {
@@ -198,7 +199,7 @@ const groupConcurrency = 4
 // tableReader reads the table that locates one group's blocks in a pack.
 type tableReader func(f *file, p *pack.Pack, part *pack.Part) (*pack.Table, error)
 
-// find passes to visit, pack by pack, the blocks of a group that belong to the view.
+// find passes to visit, pack by pack, where a group's blocks as of the restore point are stored.
 func (v *View) find(g block.PGIndex, read tableReader, visit func(*table, []pack.Want)) error {
 	return v.findNew(g, newBitmap(block.Count(v.Geometry().PGBytes(g)/block.Size)), read, visit)
 }
@@ -247,10 +248,10 @@ func (v *View) findNew(g block.PGIndex, known *bitmap, read tableReader, visit f
 	return nil
 }
 
-// tableBatch is the number of tables that findNew reads before it checks whether it needs more.
+// tableBatch is how many packs' block indexes are read before checking whether more are needed.
 const tableBatch = 128
 
-// table is one group's table, together with its pack.
+// table is the index of one group's blocks in a pack, together with that pack.
 type table struct {
 	*pack.Table
 	pack *pack.Pack
@@ -260,7 +261,7 @@ type table struct {
 // first returns the index, within the group, of the first block that w selects.
 func (t *table) first(w pack.Want) block.Index { return t.Runs[w.Run].Block + block.Index(w.Skip) }
 
-// table returns nil if the pack has nothing of the group.
+// table reads the pack's index of group g's blocks. It returns nil if the pack has none of them.
 func (f *file) table(g block.PGIndex, read tableReader) (*table, error) {
 	p, err := f.open()
 	if err != nil {
@@ -280,7 +281,7 @@ func (f *file) table(g block.PGIndex, read tableReader) (*table, error) {
 	return &table{t, p, f}, nil
 }
 
-// tableForClient reads a table for a waiting client.
+// tableForClient reads a pack's block index at once, bypassing the limit on background reads.
 func (f *file) tableForClient(p *pack.Pack, part *pack.Part) (*pack.Table, error) {
 	t, err := p.TableFrom(part, f.object().Direct(f.history.ctx))
 	if err != nil {
@@ -289,7 +290,7 @@ func (f *file) tableForClient(p *pack.Pack, part *pack.Part) (*pack.Table, error
 	return t, err
 }
 
-// tableInBulk reads a table as a bulk read.
+// tableInBulk reads a pack's block index, subject to the limit on background reads.
 func (f *file) tableInBulk(p *pack.Pack, part *pack.Part) (*pack.Table, error) {
 	return f.object().Table(f.history.ctx, p, part)
 }

@@ -120,8 +120,8 @@ func linkKeys(volume block.VolumeID, k *metadata.Keys, keys []block.DataKey) err
 	return nil
 }
 
-// openLink decrypts the i-th data key of k with the key that follows it. Error kinds: Mismatch,
-// Corrupt.
+// openLink decrypts a volume's i-th data key. Each old key is stored in k.Links, encrypted with its
+// successor, which the caller passes as next. Error kinds: Mismatch, Corrupt.
 func openLink(volume block.VolumeID, k *metadata.Keys, i int, next block.DataKey) (key block.DataKey, err error) {
 	if len(k.Links) < (i+1)*metadata.LinkBytes {
 		return key, block.Errorf(block.Mismatch, "the metadata of volume %s lists data key %d, but does not contain it", volume, k.Numbers[i])

@@ -77,7 +77,7 @@ func (m *Machine) rejectForSpace(r *Record) {
 	m.fail(r)
 }
 
-// fail fails and frees a record that has not been given an LSN.
+// fail queues a write that has no LSN yet to be reported as failed, and then freed.
 func (m *Machine) fail(r *Record) {
 	m.fx.Failed = append(m.fx.Failed, r)
 	m.fx.Free = append(m.fx.Free, r)

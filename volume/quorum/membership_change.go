@@ -109,8 +109,9 @@ func (c *Config) assignNumber(before *Config, id block.SegmentID) Member {
 // comes first and the new set second (R25).
 func (c *Config) Joint() bool { return len(c.Sets) > 1 }
 
-// TakenBack reports whether next is the result of canceling c's membership change, which leaves
-// only the old set. Everything acknowledged under c is also on a write quorum of next.
+// TakenBack reports whether the configuration next results from canceling c's membership change,
+// which leaves only the old set of copies. Everything acknowledged under c is then still on a write
+// quorum.
 func (c *Config) TakenBack(next *Config) bool {
 	if len(next.Sets) != 1 || next.Epoch <= c.Epoch {
 		return false

@@ -52,7 +52,7 @@ func (f *originSet) list() []*originStore {
 	return byVolume(f.all)
 }
 
-// attach wraps a restored volume so that it tells the uploader which store it now restores from.
+// attach wraps a restored volume, so that the uploader sees which backup store it reads from now.
 func (f *originSet) attach(v uploadapi.Volume) uploadapi.Volume {
 	x := f.of(v.Volume().ID)
 	if x == nil {
@@ -67,7 +67,7 @@ type volumeWithOrigin struct {
 	store *originStore
 }
 
-// uplinkVolume is an alias for embedding: a field named Volume would hide the Volume method.
+// uplinkVolume lets a struct embed uploadapi.Volume without hiding its method of the same name.
 type uplinkVolume = uploadapi.Volume
 
 func (v volumeWithOrigin) Cut() volume.Cut {
@@ -79,8 +79,8 @@ func (v volumeWithOrigin) Cut() volume.Cut {
 	return cut
 }
 
-// originStore is an objstore.Store that forwards each read to the store that currently holds one open
-// volume's origin.
+// originStore is an objstore.Store for reading the restore point that an open volume was made from
+// (its origin). It forwards each read to whichever backup store now holds that point.
 type originStore struct {
 	id     block.VolumeID
 	name   string
@@ -90,8 +90,8 @@ type originStore struct {
 	faulty atomic.Bool                      // a fault has been reported
 }
 
-// trackedOrigin is a volume.Origin that reports the faults that reads find, and leaves the originSet
-// when it is closed.
+// trackedOrigin reads the restore point that a volume was made from, and reports missing or damaged
+// objects to the cluster. Closing it removes it from the agent's originSet.
 type trackedOrigin struct {
 	*origin.Origin
 	agent *Agent
@@ -121,8 +121,8 @@ func (o trackedOrigin) reportFault(err error) error {
 	return err
 }
 
-// reportOrigin requests a check of the backup that holds a volume's origin (K38). A failed read does
-// not identify the damaged object, so for corrupt data it reads the whole backup.
+// reportOrigin has the backup that a volume was restored from checked, after a read from it failed
+// (K38). The error does not name the damaged object, so for corrupt data it reads the whole backup.
 func (a *Agent) reportOrigin(ctx context.Context, f *originStore, fault error) error {
 	c, _ := a.state.get()
 	if !c.Active || f.origin.Cluster != c.ID || !storeowner.Uses(c, f) {
@@ -154,7 +154,8 @@ func (o trackedOrigin) Close() {
 	}
 }
 
-// Origin returns the reader of a volume's origin. Call it before Open. unlock may be nil.
+// Origin returns a reader of the restore point that v was made from. Call it before opening v.
+// unlock, which decrypts the backup's keys, may be nil.
 func (a *Agent) Origin(v *metadata.Volume, unlock view.Unlock) volume.Origin {
 	f, all := &originStore{id: v.ID, name: v.Name, origin: *v.Origin}, &a.origins
 	all.mu.Lock()
@@ -236,8 +237,9 @@ func (a *Agent) originLoop(ctx context.Context) {
 	}
 }
 
-// mustFill reports whether a restored volume must copy all its data before its own backup is
-// complete. That is so if the backup at address cannot refer to the source restore point (K24).
+// mustFill reports whether a restored volume must copy all data from its source before its own
+// backup, in the store at address, is complete. It must if the source restore point is in another
+// store or may expire, because the backup then cannot refer to it (K24).
 func (a *Agent) mustFill(id block.VolumeID, address string) bool {
 	f := a.origins.of(id)
 	if f == nil || !f.origin.Loose && f.String() == address {

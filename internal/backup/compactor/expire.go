@@ -14,8 +14,8 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// examine looks for log packs that are old enough to compact, and for expired data (K36). It does
-// one compaction if it finds any, and otherwise sets s.result.
+// examine looks for uploaded packs that are old enough to compact, and for expired restore points
+// (K36). It does one compaction if it finds any, and otherwise sets s.result.
 func (s *step) examine(ctx context.Context) (compacted bool, err error) {
 	logDue, err := s.logDue(ctx)
 	if err != nil {
@@ -58,7 +58,7 @@ func (s *step) ager() *expiry.Ager {
 	return &expiry.Ager{Terms: &s.terms, Gaps: s.m.Gaps, Pins: s.pins}
 }
 
-// logDue returns when the log is to be compacted because of its age, or zero.
+// logDue returns when the uncompacted packs (the log) become old enough to compact, or zero.
 func (s *step) logDue(ctx context.Context) (time.Time, error) {
 	if len(s.log) < 2 {
 		return time.Time{}, nil
@@ -73,8 +73,8 @@ func (s *step) logDue(ctx context.Context) (time.Time, error) {
 	return oldest.firstTaken.Add(s.terms.Interval()), nil
 }
 
-// firstInLog returns the first complete restore point in the log packs, or zero. It skips points
-// that another cluster wrote, which the manifest lists in Gaps.
+// firstInLog returns the first complete restore point in the uncompacted packs, or zero. It skips
+// points that another cluster wrote to the same store, which the manifest lists in Gaps.
 func (s *step) firstInLog(ctx context.Context, log []view.Listed) (pack.Moment, error) {
 	for _, l := range log {
 		in := s.logInput(l)
@@ -88,7 +88,8 @@ func (s *step) firstInLog(ctx context.Context, log []view.Listed) (pack.Moment, 
 	return pack.Moment{}, nil
 }
 
-// examineRuns describes each run. It keeps the restore points of only one run in memory at a time.
+// examineRuns summarizes each run (the output of one compaction), to decide what has expired. It
+// keeps the restore points of only one run in memory at a time.
 func (s *step) examineRuns(ctx context.Context) ([]expiry.Run, error) {
 	first, err := s.firstInLog(ctx, s.log)
 	if err != nil {
@@ -119,15 +120,15 @@ func (s *step) examineRuns(ctx context.Context) ([]expiry.Run, error) {
 			next = p.LastTime // later than the end of the gap, so nothing expires early
 		}
 	}
-	// The backup no longer depends on the restore point that the volume was cloned from once one of
-	// its own complete points does not, because then no later point does either.
+	// A clone's backup refers to its source until the clone has copied all data. Once one of the
+	// clone's own complete restore points no longer refers to it, no later point does.
 	own := first.Number != 0 || s.result.Oldest.Number != 0 && len(s.m.Gaps) == 0
 	s.result.OriginFree = originFree && own && first.Origin == nil
 	return runs, nil
 }
 
-// pointsToAge returns the restore points of a compacted run, or nil if none can have expired. It
-// fills in r.Points, the run's summary, if an older release has left that out.
+// pointsToAge returns the restore points in r, an earlier compaction's output, or nil if none can
+// have expired. It fills in their summary, r.Points, if an older release left that out.
 func (s *step) pointsToAge(ctx context.Context, r *pack.Merged) ([]pack.Moment, error) {
 	if r.Points != nil && s.ager().Young(r) {
 		return nil, nil
@@ -153,7 +154,8 @@ func summarize(points []pack.Moment) *pack.Points {
 	return summary
 }
 
-// choose returns the rewrite in d that is overdue or frees enough space. Its Runs is 0 if none is.
+// choose picks, among the compactions that d proposes for dropping expired data, one that is
+// overdue or frees enough space. It returns the zero Rewrite if there is none.
 func (s *step) choose(ctx context.Context, r *expiry.Run, d expiry.Decision) (expiry.Rewrite, error) {
 	if len(d.Measure) == 0 {
 		return d.Overdue, nil
@@ -172,9 +174,9 @@ func (s *step) choose(ctx context.Context, r *expiry.Run, d expiry.Decision) (ex
 	return expiry.Rewrite{}, nil
 }
 
-// raiseFloor commits that restore points up to upTo may be dropped unless a snapshot or clone pins
-// them, and updates s.pins (K37). If the pins cannot be known, it sets s.terms.Hold so that nothing
-// is dropped.
+// raiseFloor commits to the metadata service that restore points up to upTo may be dropped, unless
+// a snapshot or clone needs (pins) them, and updates s.pins (K37). If the pinned points cannot be
+// determined, it sets s.terms.Hold so that nothing is dropped.
 func (s *step) raiseFloor(ctx context.Context, upTo pack.Moment) error {
 	pins, err := s.authority.Floor(ctx, upTo)
 	if errors.Is(err, block.Behind) {
@@ -204,8 +206,8 @@ func (s *step) raiseFloor(ctx context.Context, upTo pack.Moment) error {
 
 var errHold = errors.New("the cluster does not allow expired restore points to be deleted yet")
 
-// expire returns which of a merge's restore points to drop. It first commits the floor, so that no
-// new snapshot or clone can pin them.
+// expire returns which of the restore points being merged to drop. It first commits the newest of
+// them to the metadata service, so that no new snapshot or clone can use them.
 func (s *step) expire(ctx context.Context, m *merge) ([]bool, error) {
 	expired := s.ager().Expired(m.points, m.next, m.shadowed)
 	var floor pack.Moment

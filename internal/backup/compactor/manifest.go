@@ -13,7 +13,7 @@ import (
 )
 
 // scheduleDeletion schedules an object for deletion, a day plus delay after manifest m is stored
-// (K12). Since holds only the delay, as an offset from the zero time, until publish adds the date.
+// (K12). That time is not known yet, so the entry holds only the delay until publish adds it.
 func scheduleDeletion(m *pack.Manifest, k objstore.Key, size block.ByteCount, delay time.Duration) {
 	m.Condemned = append(m.Condemned, pack.Condemned{Key: k, Since: time.Time{}.Add(delay), Size: size})
 }

@@ -11,45 +11,45 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Verdict says whether a pack can be part of the history.
+// Verdict says whether a pack found in the store may be part of the volume's backup.
 type Verdict uint8
 
-// The verdicts.
+// Whether a pack may be part of the volume's backup.
 const (
 	Eligible   Verdict = iota // it can, if it is chained to the others (K9)
 	Superseded                // a session of this cluster stored it after being fenced
 	Foreign                   // another cluster stored it
 )
 
-// Rule is what the cluster knows about a volume's history. The zero Rule accepts whatever a
-// reader would find.
+// Rule holds what the cluster knows about a volume's backup, to decide which of the stored packs
+// belong to it. The zero Rule accepts whatever a reader without the cluster would find.
 type Rule struct {
 	// Judge decides whether a pack may be part of the backup. If it is nil, every pack may.
 	Judge func(pack.Name) Verdict
 	// Head is the last pack known to have been stored with all its predecessors, or zero.
 	Head   pack.Name
 	Digest pack.Digest // of Head; 0 if unknown
-	// Adopting is set if the backup store may have changed since Head was written. A missing Head then
-	// does not count as data loss.
+	// Adopting is set if the backup store may have changed (for example, its address) since the pack
+	// in the Head field was stored. If that pack is missing, it then does not count as data loss.
 	Adopting bool
 	// First is the first pack of the latest upload session, or zero. Listings may not show it yet.
 	First pack.Name
-	// Unreadable are objects known to be damaged. The history ends before them.
+	// Unreadable lists objects known to be damaged. The usable backup ends before the first.
 	Unreadable []objstore.Key
 }
 
-// Selection is the result of applying a Rule to a listing.
+// Selection says which of the packs listed in the store may belong to a volume's backup.
 type Selection struct {
-	// Eligible are the uncompacted packs that the history may contain, in the listing's order.
+	// Eligible lists the uncompacted packs that may belong to the backup, newest first.
 	Eligible []Pack
-	// Foreign is the oldest pack of another cluster that readers could reach, or zero. ForeignBase is
-	// set if such packs have already been compacted into this backup. Eligible is then empty.
+	// Foreign is the oldest pack that another cluster wrote to this backup and that a restore could
+	// read, or zero. ForeignBase is set if such packs were already compacted; Eligible is then empty.
 	Foreign     pack.Name
 	ForeignBase bool
 }
 
-// Select judges the listed packs, which are ordered newest first. base is the last pack that the
-// manifest has compacted.
+// Select decides which of the listed packs, ordered newest first, may belong to the volume's
+// backup. base is the last pack that has been compacted, according to the manifest.
 func (r *Rule) Select(base pack.Name, listed []Pack) Selection {
 	judge := r.Judge
 	if judge == nil {
@@ -93,8 +93,8 @@ func Linked(previous, follows pack.Digest) bool {
 	return previous == 0 || follows == 0 || previous == follows || mutant.On(mutant.DigestUnchecked)
 }
 
-// Without returns a store whose listings of the directory dir omit the packs that match. A reader
-// then finds the history as it would be without them.
+// Without wraps s so that listings of the directory dir omit the packs for which match returns
+// true. A reader then sees the backup as if they did not exist.
 func Without(s objstore.Store, dir string, match func(pack.Name) bool) objstore.Store {
 	return &without{s, dir, match}
 }
@@ -128,7 +128,7 @@ func (w *without) List(ctx context.Context, prefix string, after objstore.Key) (
 const (
 	// Reset is the LSN recorded for every group when the whole volume must be uploaded again.
 	Reset = ^block.LSN(0)
-	// Stale is the LSN recorded for a single group whose backup is found to differ from the volume.
+	// Stale is a special LSN that marks one group's backup as differing from the volume's data.
 	Stale = Reset - 1
 )
 
@@ -136,23 +136,23 @@ const (
 // snapshot may refer to a lost point, so its number must never be used again.
 const Skip = 1 << 20
 
-// Pack is a log pack as a listing shows it.
+// Pack is the name and size of an uncompacted pack, from a listing of the backup store.
 type Pack struct {
 	Name pack.Name
 	Size block.ByteCount
 }
 
-// Survey is the readable part of a volume's history that a Rule accepts.
+// Survey describes the part of a volume's backup that is readable and that the cluster accepts.
 type Survey struct {
 	Manifest *pack.Manifest // nil if there is none
-	// Runs counts the manifest's readable compacted runs. If any run is unreadable, Log is empty.
+	// Runs is how many compaction outputs are readable. If any is not, the Log field is empty.
 	Runs int
-	// Log are the packs that follow the manifest, oldest first.
+	// Log lists the packs that have not been compacted yet, oldest first.
 	Log []Pack
-	// Lost is a missing or damaged object at which the history ends early, or empty. A single
-	// survey does not prove a loss (K23).
+	// Lost is a missing or damaged object that cuts the backup short, or empty. The store may only be
+	// hiding the object for a while, so one such result does not prove a loss (K23).
 	Lost objstore.Key
-	// Foreign and ForeignBase report packs that another cluster wrote; see Selection.
+	// Foreign and ForeignBase report packs that another cluster wrote to this backup; see Selection.
 	Foreign     pack.Name
 	ForeignBase bool
 	// Epoch is the highest epoch among the listed log packs and manifests.
@@ -161,12 +161,12 @@ type Survey struct {
 	End End
 }
 
-// End is the last pack of a history, and what a session needs to continue from it.
+// End describes the last pack of a volume's backup, with what an upload needs to continue from it.
 type End struct {
 	Name   pack.Name // zero if the history is empty
 	Digest pack.Digest
-	// Last and Time are the number and time of the last restore point. Incomplete is set if that point
-	// lacks some of the volume's data.
+	// Last and Time are the number and time of the backup's last restore point. Incomplete is set if
+	// that point lacks some of the volume's data.
 	Last       pack.MomentNumber
 	Time       time.Time
 	Incomplete bool
@@ -179,20 +179,20 @@ type End struct {
 	Highest pack.MomentNumber
 }
 
-// Resetting reports whether the history ends in a reset whose upload is not finished.
+// Resetting reports whether a re-upload of the whole volume has begun and is not finished.
 func (e *End) Resetting() bool {
 	return slices.ContainsFunc(e.Positions, func(p pack.Position) bool { return p.LSN == Reset })
 }
 
-// Gap describes how a history continues after restore points that it does not contain.
+// Gap describes how a backup continues past restore points that are lost or cannot be used.
 type Gap struct {
-	// To is the pack name that the next pack gives as its predecessor; no such pack need exist. If it
-	// is not the last readable pack, the log is compacted, and readers ignore all packs before To.
+	// To is the name that the first pack after the gap gives as its predecessor; no such pack need
+	// exist. Unless To is the last readable pack, a compaction makes readers ignore all earlier packs.
 	To pack.Name
-	// Reset marks every group in the history for a new upload. Without it, each group's upload
-	// continues from its position (LSN) at the end of the readable history.
+	// Reset means that the whole volume is uploaded again. Otherwise each group's upload continues
+	// from the last LSN that the readable part of the backup has for it.
 	Reset bool
-	// Own is the last restore point known to be this cluster's, and Next is the first after the gap.
-	// They matter only if another cluster's packs have been compacted into the backup.
+	// Own is the last restore point known to be written by this cluster, and Next is the first after
+	// the gap. They matter only if another cluster's packs were compacted into this backup.
 	Own, Next pack.MomentNumber
 }

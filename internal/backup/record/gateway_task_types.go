@@ -10,12 +10,13 @@ import (
 // TaskKind says what a task is to do. The numbers are part of the API.
 type TaskKind uint8
 
-// The kinds of tasks, each with the metadata calls that complete it. The first four concern the
-// whole cluster, and the others one volume.
+// The kinds of backup tasks that the leader assigns to gateways. Each names the metadata calls that
+// the gateway makes for it. The first four concern the cluster, the others one volume.
 const (
-	// TaskClaim makes the cluster the store's owner after a metadata recovery. It calls Claim.
+	// TaskClaim takes ownership of the backup store after a metadata recovery, by calling Claim.
 	TaskClaim TaskKind = 1
-	// TaskToken writes an ownership token to the store. It calls DrawToken and ConfirmToken.
+	// TaskToken marks the backup store as this cluster's, by writing an empty object with a random
+	// name (a token). It calls DrawToken and ConfirmToken.
 	TaskToken TaskKind = 2
 	// TaskPublish writes volume metadata to the backup store. It calls Publication and Published.
 	TaskPublish TaskKind = 3
@@ -52,8 +53,9 @@ const TaskLease = 30 * time.Second
 // proxies hide objects for a while, and a repair can mean uploading the whole volume.
 const LostAfter = 5 * time.Minute
 
-// Task is idempotent work that the state of the backup records requires (K33). Kind and Volume
-// identify it. Its lease only avoids duplicate work: safety never depends on it.
+// Task is idempotent backup work, such as a check or a compaction, that the leader leases to a
+// gateway (K33). Kind and Volume identify it. The lease only avoids duplicate work: safety never
+// depends on it.
 type Task struct {
 	Kind    TaskKind
 	Volume  block.VolumeID // zero if it concerns the cluster
@@ -66,27 +68,27 @@ type Task struct {
 type Outcome struct {
 	Task  Task
 	Error string // for status; empty after success
-	// Unable means that this gateway cannot do it, for example because it lacks the volume's keys.
+	// Unable is set if this gateway cannot do the task, for example without the volume's keys.
 	Unable bool
 }
 
-// Poll is what a gateway sends every few seconds.
+// Poll is a gateway's periodic request to the leader: it reports uploads and asks for backup tasks.
 type Poll struct {
 	Gateway metadata.GatewayID
 	Keys    bool // it has key sources, and so may be able to open encrypted volumes
-	// Reports are the upload progress since the last poll that was answered. The leader commits
-	// them within a minute. A change of leader may lose them, so the gateway repeats each report
-	// once, two minutes later.
+	// Reports holds the progress of the gateway's uploads since its last answered poll. The leader
+	// commits them within a minute. A change of leader may lose them, so the gateway repeats each
+	// report once, two minutes later.
 	Reports []Report
-	// Closing are closed volumes whose sessions are still uploading. The leader assigns no upload
-	// or compaction for them.
+	// Closing lists volumes that the gateway has closed, but whose last writes it is still uploading.
+	// The leader assigns no upload or compaction task for them.
 	Closing []block.VolumeID
 	Running []Task // renews their leases
 	Ended   []Outcome
 	Slots   map[TaskKind]int // how many more tasks it takes
 }
 
-// PollReply answers a Poll.
+// PollReply is the leader's answer to a gateway's Poll, with the backup tasks that it assigns.
 type PollReply struct {
 	Cluster Cluster
 	Tasks   []Task
@@ -103,9 +105,9 @@ type Fenced struct {
 type Begin struct {
 	Opening block.VolumeEpoch // at which the gateway opened the volume
 	Writer  Writer            // random; chosen for this session
-	// Follows is the pack that the session continues from, or zero if the store has no history. It
-	// becomes the head. Record.Judge must find it Followable, unless Reset is set or the record has
-	// yet to be compared with the store (Record.OwesAdoption).
+	// Follows is the pack that the new upload session continues from, or zero if the backup is empty.
+	// It becomes the head. Record.Judge must rate it Followable, unless the whole volume is uploaded
+	// again (Reset) or the record has yet to be compared with the store (OwesAdoption).
 	Follows Head
 	// Above is the highest epoch among the volume's packs and manifests in the store.
 	Above block.VolumeEpoch
@@ -114,39 +116,42 @@ type Begin struct {
 	Reset bool
 }
 
-// Report is a session's progress.
+// Report tells the metadata service how far the upload of one volume's backup has got.
 type Report struct {
 	Generation Generation // of the Record that Begin returned
 	Volume     block.VolumeID
 	Session    Session
 	Head       Head
 	Highest    block.MomentNumber // the highest point number in its packs, complete or not
-	// Repaired is the number of the last Damage that is repaired as of Head.Point, or 0.
+	// Repaired is the number of the last damage report whose data has been uploaded again, as of the
+	// restore point Head.Point. It is 0 if there is none.
 	Repaired DamageNumber
 	// Final means that the volume is closed, and that Head.Point has every acknowledged write.
 	Final bool
 }
 
-// Check is the result of comparing a volume's stored backup with its Record (K38). At the first
-// check in a Generation, the record is updated to match whatever the store has.
+// Check is the result of comparing a volume's backup in the store with the metadata service's
+// Record of it (K38). The first check after the store may have changed (a new Generation) updates
+// the record to match whatever the store has.
 type Check struct {
-	// End is the last pack in the store, or zero if there is none. It ignores the packs of replaced
-	// sessions and of other writers (see Superseded, Disowned and Foreign).
+	// End is the backup's last pack in the store, or zero. Packs from fenced upload sessions and from
+	// other writers do not count (see Superseded, Disowned and Foreign).
 	End     Head
 	Epoch   block.VolumeEpoch  // the highest among all packs and manifests
 	Highest block.MomentNumber // the highest restore point number, if known
 	Name    string             // the volume's name in the store
-	// Snapshots are the snapshots in the store. Those that the Record lacks are added to it.
+	// Snapshots lists those found in the backup store. The metadata service adds any that it lacks.
 	Snapshots []Snapshot
 	Lost      []block.MomentNumber // pinned points that the store lacks
 	Origins   []Origin             // restore points of other volumes that the history depends on
-	// Unreadable is why the history cannot be read. Sources then lists the volumes that this one was
-	// restored from, according to the store.
+	// Unreadable says why the volume's backup cannot be read, or is empty. If it is set, Sources lists
+	// the volumes that this one was restored from, according to the store.
 	Unreadable string
 	Sources    []block.VolumeID
 	Content    bool     // all data was read
 	Gone       []string // objects in Record.Damage that the history no longer needs
-	// Republish means that the volume's record in the store, or the catalog, is missing or damaged.
+	// Republish is set if the store's copy of the volume's metadata or of the catalog is lost or
+	// damaged.
 	Republish bool
 }
 
@@ -155,14 +160,14 @@ type Compacted struct {
 	Epoch block.VolumeEpoch // of the session, or from Acquire
 	// Next is when the backup will need compacting again if nothing changes. Zero means never.
 	Next time.Time
-	// Oldest is the epoch of the oldest restore point's LSN, or 0. Data keys that only earlier
-	// points needed are dropped (E8).
+	// Oldest is the volume epoch of the oldest remaining restore point, or 0. The metadata service
+	// drops the encryption keys that only earlier points needed (E8).
 	Oldest block.VolumeEpoch
 	// OriginFree means that the backup no longer needs data from the volume it was restored from.
 	OriginFree bool
 }
 
-// Claim is a request to make this cluster the owner of a store (K30).
+// Claim asks the metadata service to make this cluster the owner of a backup store (K30).
 type Claim struct {
 	Seen     []Token   // the newest in the store
 	Revision Revision  // of the newest catalog

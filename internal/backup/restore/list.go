@@ -25,7 +25,7 @@ type Summary struct {
 	Points      int
 	// Lost is a missing or damaged object that cuts the history short. Lost.Err is nil if none does.
 	Lost view.Fault
-	// Err is why the backup could not be read, or was read from an older manifest.
+	// Err says why the backup could not be read, or why an older manifest had to be used.
 	Err error
 
 	packName string // the name in the newest pack
@@ -58,7 +58,7 @@ func (c *Client) List(ctx context.Context) ([]Summary, error) {
 const (
 	// summaryConcurrency is how many volumes are summarized concurrently. A summary is a few small requests.
 	summaryConcurrency = 16
-	// historyConcurrency is how many histories are open at a time (K40).
+	// historyConcurrency limits how many volumes' backups are open at a time (K40).
 	historyConcurrency = 4
 	// maxListed is how many volumes a message names.
 	maxListed = 10

@@ -23,8 +23,7 @@ const (
 	lockFile     = "lock"
 	logFile      = "raft.db"
 	dirKind      = "sextant metadata"
-	// identityMax bounds the size of identity.json.
-	identityMax = 64 << 10
+	identityMax  = 64 << 10
 )
 
 // identity names the cluster and the member that own a data directory. It is written before
@@ -159,7 +158,6 @@ func (d *dataDir) write(id identity) error {
 	return d.sync()
 }
 
-// sync makes the directory's entries durable.
 func (d *dataDir) sync() error {
 	f, err := os.Open(d.dir)
 	if err != nil {

@@ -80,8 +80,8 @@ func (g *guardedLog) checkSnapshot(r *raft.InstallSnapshotRequest, term func() u
 // applied since. Also, entries that the log holds from before the snapshot may never have been
 // committed (hashicorp/raft#697).
 
-// restored is called after Raft has restored the state from a snapshot. It records that the log
-// begins after that snapshot, unless the log contains the snapshot's last entry.
+// restored is called after Raft has restored the state from a snapshot. If the Raft log lacks the
+// snapshot's last entry, restored sets g.base, to mark that the log begins after the snapshot.
 func (g *guardedLog) restored() error {
 	newest, found, err := newestSnapshot(g.snapshots)
 	if err != nil || !found {
@@ -134,7 +134,7 @@ func (g *guardedLog) skipCovered(r *raft.AppendEntriesRequest) {
 	if len(rest) > 0 {
 		end = rest[len(rest)-1].Index
 	}
-	// With no PrevLogEntry, Raft skips its log matching check. This member's entries after index end
-	// may be from another leader, so the commit index must not cover them.
+	// Without PrevLogEntry, Raft skips its log matching check. Local entries beyond the last one in
+	// this request may be from another leader, so the commit index must not cover them.
 	r.PrevLogEntry, r.PrevLogTerm, r.Entries, r.LeaderCommitIndex = 0, 0, rest, min(r.LeaderCommitIndex, end)
 }

@@ -23,7 +23,6 @@ func (n *Node) committedMembers() (members []metadata.Member) {
 	return members
 }
 
-// committedMember returns one of the committed members, or the zero Member if there is none with the id.
 func (n *Node) committedMember(id metadata.MemberID) metadata.Member {
 	for _, m := range n.committedMembers() {
 		if m.ID == id {

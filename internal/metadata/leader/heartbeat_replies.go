@@ -76,8 +76,8 @@ func (n *notices) trust(copies map[metadata.SegmentRef]block.Boot, scl block.LSN
 	}
 }
 
-// trustOf returns the copies that an operator has declared complete, and that the daemon still
-// reports as stale. boot is the daemon's boot number.
+// trustOf returns the copies that a segment daemon reports as stale, but that an operator has
+// declared complete. boot counts the daemon's starts: a restart voids the declaration.
 func (n *notices) trustOf(boot block.Boot, reports []metadata.SegmentReport) (all []metadata.TrustedSegment) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -126,14 +126,14 @@ func (n *notices) completeVolumes() [][]byte {
 	return n.recent(n.mu.complete, completeTTL)
 }
 
-// setMissingChecks sets, for each node, the volumes to check for missing copies.
+// setMissingChecks sets the volumes of which each node reports fewer copies than were placed on it.
 func (n *notices) setMissingChecks(of map[block.NodeID][][]byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.mu.missing = of
 }
 
-// missingChecks returns the volumes that a node should check for missing copies.
+// missingChecks returns the volumes of which a node reports fewer copies than were placed on it.
 func (n *notices) missingChecks(id block.NodeID) [][]byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()

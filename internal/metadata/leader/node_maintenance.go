@@ -95,8 +95,9 @@ func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost m
 // period, a pause or a volume in the trash is waiting to expire.
 const TickEvery = time.Minute
 
-// advanceTime commits the time elapsed to Raft, once TickEvery has passed since the given time, so that
-// maintenance, pauses and the trash can expire (H23). It returns since for the next call.
+// advanceTime advances the replicated clock, by which maintenance, repair pauses and deleted
+// volumes expire (H23). It commits the time elapsed since the given time through Raft, once that
+// reaches TickEvery. It returns the time to pass to the next call.
 func (ld *Leader) advanceTime(ctx context.Context, since time.Time) time.Time {
 	runs, now := false, time.Now()
 	ld.fsm.View(func(s *state.State) { runs = s.RunsOut() })

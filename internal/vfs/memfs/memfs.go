@@ -48,7 +48,6 @@ func New(capacity block.ByteCount) *FS {
 	return f
 }
 
-// resizeLocked sets a file's length if there is room.
 func (f *FS) resizeLocked(n *inode, size int) error {
 	grow := size - n.data.size
 	if grow > 0 && f.mu.capacity > 0 && f.mu.used+block.ByteCount(grow) > f.mu.capacity {

@@ -33,17 +33,17 @@ type Recent struct {
 	wide  []Wide
 }
 
-// node is a version in its block's list. In the newest node, newer points to the oldest, so that
-// both ends can be reached from the newest.
+// node is an entry in the doubly linked list of a block's versions. In the newest node, the field
+// newer wraps around to the oldest, so that both ends can be reached in one step.
 type node struct {
 	Version
 	newer, older uint32
 }
 
-// keptNodes is the largest node capacity that is retained when Recent becomes empty.
+// keptNodes is the most list entries that stay allocated when the index of recent versions empties.
 const keptNodes = 512
 
-// Data returns the number of versions with data.
+// Data returns the number of block versions in r that have data, as opposed to zeroes.
 func (r *Recent) Data() int { return r.data }
 
 // Memory returns the bytes that r uses.
@@ -55,7 +55,7 @@ func (r *Recent) Memory() block.ByteCount {
 // change.
 func (r *Recent) Find(b block.Index, at block.LSN) *Version { return r.below(r.heads.get(b), at) }
 
-// below returns the newest version at or below at in the list that starts at node i.
+// below returns the newest block version with an LSN <= at, searching the list from node i.
 func (r *Recent) below(i uint32, at block.LSN) *Version {
 	for ; i != 0; i = r.nodes[i].older {
 		if r.nodes[i].LSN <= at {
@@ -65,20 +65,20 @@ func (r *Recent) below(i uint32, at block.LSN) *Version {
 	return nil
 }
 
-// Near gives access to the recent versions of Neighbours adjacent blocks with one hash lookup. It
-// is valid until Recent changes.
+// Near gives access to the recent versions of 8 adjacent blocks (Neighbours) with a single hash
+// lookup. It is valid until the Recent that it came from changes.
 type Near struct {
 	recent *Recent
 	group  *group
 }
 
-// Near returns a view of the group that contains b. Call Any to see whether it has versions.
+// Near returns a handle on the versions of block b and the adjacent blocks in its hash table slot.
 func (r *Recent) Near(b block.Index) Near { return Near{r, r.heads.of(b)} }
 
-// Any reports whether any of the adjacent blocks in n has a version in Recent.
+// Any reports whether any of the adjacent blocks that n covers has a recent version.
 func (n *Near) Any() bool { return n.group != nil }
 
-// Find is Recent.Find for a block in the group. Any must be true.
+// Find is Recent.Find for one of the adjacent blocks that n covers. n.Any() must be true.
 func (n *Near) Find(b block.Index, at block.LSN) *Version {
 	return n.recent.below(n.group.newest[b%Neighbours], at)
 }
@@ -205,10 +205,10 @@ func (w *Wide) covers(b block.Index) bool { return b >= w.First && uint64(b) < w
 
 func (w *Wide) end() uint64 { return uint64(w.First) + uint64(w.Count) }
 
-// PushWide adds the newest zeroed range.
+// PushWide records a long range of zeroed blocks. It must be newer than all those in r.
 func (r *Recent) PushWide(w Wide) { r.wide = append(r.wide, w) }
 
-// PopWide removes the newest zeroed range.
+// PopWide removes the long range of zeroed blocks that PushWide added last.
 func (r *Recent) PopWide() { r.wide = r.wide[:len(r.wide)-1] }
 
 // ShiftWide removes and returns the oldest zeroed range.
@@ -220,7 +220,7 @@ func (r *Recent) ShiftWide() Wide {
 	return w
 }
 
-// WideAt returns the newest range in ws that covers b, or nil.
+// WideAt returns the newest of the zeroed ranges in ws that covers block b, or nil.
 func WideAt(ws []Wide, b block.Index) *Wide {
 	for i := len(ws) - 1; i >= 0; i-- {
 		if ws[i].covers(b) {
@@ -249,30 +249,31 @@ func (r *Recent) Overlapping(dst []Wide, at block.LSN, first block.Index, n bloc
 // writes are to adjacent blocks.
 const Neighbours = 8
 
-// group holds the version lists of adjacent blocks. Each list is identified by the node number of
-// its newest version, or 0 if it is empty.
+// group is a hash table slot with the version lists of adjacent blocks. For each block it holds the
+// index of the list node with the newest version, or 0 if there is none.
 type group struct {
 	no     uint32 // number of the first block, divided by Neighbours
 	used   uint32 // non-empty lists; 0 means that the slot is free
 	newest [Neighbours]uint32
 }
 
-// heads is a hash table of groups that uses linear probing and contains no pointers.
+// heads is a hash table from a block to the head of its version list. Adjacent blocks share an
+// entry (a group). The table uses linear probing and contains no pointers.
 //
-// Invariant: at least a quarter of the slots are free, and no slot between a group's home slot and
-// its actual slot is free.
+// Invariant: at least a quarter of the slots are free, and no slot between an entry's preferred
+// slot and its actual slot is free.
 type heads struct {
 	groups []group // the length is a power of two
 	used   int
 }
 
-// home returns a group's preferred slot. Multiplying by 2^32 divided by the golden ratio spreads
-// regular patterns evenly.
+// home returns the preferred hash table slot for the key no. Multiplying by 2^32 divided by the
+// golden ratio spreads regular patterns evenly.
 func (h *heads) home(no uint32) int {
 	return int(uint64(no*0x9e3779b1) * uint64(len(h.groups)) >> 32)
 }
 
-// find returns the slot of group no, or the free slot where it would be inserted.
+// find returns the hash table slot that holds the given key, or the free slot where it belongs.
 func (h *heads) find(no uint32) int {
 	last := len(h.groups) - 1
 	i := h.home(no)
@@ -282,7 +283,7 @@ func (h *heads) find(no uint32) int {
 	return i
 }
 
-// of returns the group that contains b, or nil.
+// of returns the hash table entry that block b shares with adjacent blocks, or nil.
 func (h *heads) of(b block.Index) *group {
 	if h.used == 0 {
 		return nil
@@ -293,7 +294,7 @@ func (h *heads) of(b block.Index) *group {
 	return nil
 }
 
-// get returns the node of the newest version of b, or 0.
+// get returns the index of the list node with block b's newest version, or 0 if it has none.
 func (h *heads) get(b block.Index) uint32 {
 	if g := h.of(b); g != nil {
 		return g.newest[b%Neighbours]
@@ -301,7 +302,7 @@ func (h *heads) get(b block.Index) uint32 {
 	return 0
 }
 
-// put makes a node the newest version of b. It returns the previous newest, or 0.
+// put makes the given list node the head of block b's version list. It returns the old head, or 0.
 func (h *heads) put(b block.Index, newest uint32) (was uint32) {
 	if 4*(h.used+1) > 3*len(h.groups) {
 		h.grow()
@@ -328,7 +329,7 @@ func (h *heads) grow() {
 	}
 }
 
-// drop removes the list of b, which must exist.
+// drop removes block b's version list, which must exist, from the hash table.
 func (h *heads) drop(b block.Index) {
 	i := h.find(uint32(b / Neighbours))
 	g := &h.groups[i]
@@ -338,7 +339,7 @@ func (h *heads) drop(b block.Index) {
 	}
 }
 
-// remove frees a slot, and shifts back the later groups whose probe sequence passes through it.
+// remove frees a hash table slot, and shifts back the entries that had probed past it.
 func (h *heads) remove(free int) {
 	last := len(h.groups) - 1
 	for i := (free + 1) & last; h.groups[i].used != 0; i = (i + 1) & last {

@@ -172,7 +172,6 @@ func (s *Store) resync(path string) error {
 	return nil
 }
 
-// mkdirAll is mkdir that also creates missing parents.
 func (s *Store) mkdirAll(path string) error {
 	if _, err := os.Stat(path); err == nil {
 		return nil

@@ -88,7 +88,7 @@ func (c watchedClient) Do(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// progress tracks one request.
+// progress tracks the bytes that one HTTP request has transferred, to detect a stall.
 type progress struct {
 	bytes atomic.Uint64 // read from the request and response bodies
 	conn  atomic.Pointer[net.Conn]
@@ -142,7 +142,7 @@ func (p *progress) socketBytes() (n uint64) {
 	return n
 }
 
-// countedBody reports reads as progress.
+// countedBody wraps an HTTP body and counts the bytes read from it, to detect a stalled request.
 type countedBody struct {
 	body     io.ReadCloser
 	progress *progress
