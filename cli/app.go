@@ -169,7 +169,7 @@ func unknownCommand(c *cli.Context) error {
 	return usagef(c, "missing command")
 }
 
-// Version returns the program's version. That is given, if the build has set it, or else the module
+// Version returns the program's version: the argument, if the build has set it, or else the module
 // version, which Go derives from the tag or commit.
 func Version(given string) string {
 	info, _ := debug.ReadBuildInfo()

@@ -26,8 +26,8 @@ const (
 	accessPollInterval = 100 * time.Millisecond
 	// accessNoticeAfter is how long the command waits before it explains what it is waiting for.
 	accessNoticeAfter = 3 * time.Second
-	// accessTimeout bounds the wait for those clients to be disconnected. Below cluster version 7,
-	// a gateway that is down is fenced only after a minute.
+	// accessTimeout bounds the wait for clients that lost access to be disconnected. It is long
+	// because, below cluster version 7, a gateway that is down is fenced only after a minute.
 	accessTimeout = 3 * time.Minute
 )
 

@@ -103,8 +103,8 @@ func tailIntact(parts []foundFile, at ckpt.Positions) bool {
 	return chained(hot, at.Hot.File) && chained(cold, at.Cold.File)
 }
 
-// chained reports whether the log files from number from onward each name the previous one, so that
-// none is missing.
+// chained reports whether no log file is missing, starting at the given file number. Each file's
+// header names the previous file.
 func chained(parts []foundFile, from format.FileSeq) bool {
 	last, seen := from, from == 0
 	for _, p := range parts {
@@ -142,8 +142,8 @@ func (c *checkpointer) use(m *ckpt.Manifest, r *restored) {
 	}
 }
 
-// initNumbers makes the next generation and the next log file number higher than any that appears
-// in the file names or manifests.
+// initNumbers makes the next checkpoint number and the next log file number higher than any that
+// appears in the given file names or in the checkpoint manifests.
 func (c *checkpointer) initNumbers(names []string) {
 	for _, m := range c.manifests {
 		if m != nil {
@@ -160,8 +160,8 @@ func (c *checkpointer) initNumbers(names []string) {
 	}
 }
 
-// adopt restores the checkpoint's information about log file p. If the checkpoint's log position,
-// at, is inside that file, it restores only the part before the position.
+// adopt restores what the checkpoint recorded about log file p. If the checkpoint was taken while
+// that file was being written, it restores only the part before the checkpoint's position.
 func (b *restored) adopt(s *Store, p *foundFile, at ckpt.Position) {
 	f, st := p.file, b.files[p.seq]
 	if f == nil || st == nil {
@@ -206,7 +206,7 @@ func (o opener) loadManifest(slot int) (*ckpt.Manifest, error) {
 	return m, err
 }
 
-// readFile reads a file of up to most bytes. Error kinds: Corrupt (the file is longer),
+// readFile reads a file of limited size. Error kinds: Corrupt (the file exceeds the limit),
 // Unavailable. If the file is missing, the error wraps fs.ErrNotExist.
 func (o opener) readFile(name string, most block.ByteCount) ([]byte, error) {
 	f, err := o.store.fs.OpenFile(o.store.file(name), vfs.ReadOnly)
@@ -291,7 +291,6 @@ func (o opener) readState(m *ckpt.Manifest) (files []ckpt.File, segs []*ckpt.Seg
 	return ckpt.DecodeState(&ckpt.Reader{Left: int(size), In: read}, m.Version)
 }
 
-// missingAsCorrupt turns the error for a missing checkpoint file into one of kind Corrupt.
 func missingAsCorrupt(err error, name string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return block.Errorf(block.Corrupt, "%s is missing", name)

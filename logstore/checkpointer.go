@@ -201,8 +201,8 @@ func checkpointEvery(file, limit block.ByteCount) block.ByteCount {
 	return max(file, min(limit/32, 256*block.MiB))
 }
 
-// checkpointDue reports whether a checkpoint of cost bytes is small enough compared to logged, the
-// bytes written since the last one, which a restart would have to replay.
+// checkpointDue reports whether a checkpoint is worth its size (cost), given the bytes logged since
+// the last one, which a restart would have to replay.
 func checkpointDue(logged, least, cost block.ByteCount) bool {
 	return logged >= least && (logged >= costShare*cost || logged >= max(longTail, shortShare*cost))
 }

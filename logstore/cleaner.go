@@ -14,12 +14,12 @@ import (
 	"github.com/sextantdisk/sextant/logstore/reclaim"
 )
 
-// cleaner is the goroutine that reclaims space. It moves live blocks out of mostly dead files, and
-// recycles empty files as spares. It runs from Open to Close.
+// cleaner is the goroutine that reclaims space. It moves live blocks out of mostly dead log files,
+// and recycles empty files as spares. It runs from Open to Close.
 //
-//	sealed ── checkpoint ── survey ── move, cold flush ── FREE ── last reader ── spare
-//	          no replay     headers   RELOC, compare      in the    unpin         rename
-//	          reads it                and set             hot log
+// A full file goes through these steps: a checkpoint covers it, so that no replay reads it. The
+// cleaner finds its live blocks, copies them to its own log, flushes that, and updates the indexes.
+// It logs a FREE record, waits for the file's last reader, and renames the file as a spare.
 //
 // A crash after any step is safe. Until the FREE is durable, the file still exists, so its blocks
 // are in both locations, and the index points to one of them.
@@ -106,15 +106,16 @@ func (c *cleaner) step(stop <-chan struct{}) (again time.Duration) {
 	return cleanPollSlow
 }
 
-// cleanSome empties a damaged file or, if cleaning lags behind client writes, the file that is most
-// worth cleaning.
+// cleanSome moves the live blocks out of one log file: a damaged one or, if cleaning lags behind
+// client writes, the one that is most worth cleaning.
 func (c *cleaner) cleanSome(r reclaim.Room, stop <-chan struct{}) bool {
 	owes := c.isBehind(r)
 	mayTry := !c.stuck.Load() || c.store.cfg.Clock.Now().After(c.retryAt) // back off while the disk is full
 	return mayTry && (c.salvageOne(stop) || owes && c.cleanOne(r, stop))
 }
 
-// updateRoom returns how much room there is, and throttles clients if there is too little.
+// updateRoom counts the free log files, throttles writes if there are too few, and returns the
+// counts.
 func (c *cleaner) updateRoom() reclaim.Room {
 	s := c.store
 	s.allocator.refreshLimit()
@@ -170,7 +171,7 @@ func (c *cleaner) freeable(f *logFile) bool {
 	return f.sealed.Load() && f.header.Seq != c.cold.last && (c.store.ckpt.covers(f) || mutant.On(mutant.FreeBeforeCheckpoint))
 }
 
-// collectEmpty adds files without live blocks to c.emptied.
+// collectEmpty queues the log files that have no live blocks, and may be freed now, in c.emptied.
 func (c *cleaner) collectEmpty(r reclaim.Room) {
 	s := c.store
 	for _, f := range s.files.Load().all {
@@ -224,7 +225,8 @@ func (c *cleaner) isEmptied(f *logFile) bool {
 	return slices.ContainsFunc(c.emptied, func(e emptiedFile) bool { return e.file == f })
 }
 
-// canFree reports whether cleaning can make room.
+// canFree reports whether the cleaner is about to free a log file, or has one that is worth
+// cleaning.
 func (c *cleaner) canFree() bool {
 	c.mu.Lock()
 	coming := max(c.mu.returning, c.mu.room.Coming)

@@ -77,7 +77,7 @@ func (s *Store) surveyFile(f *logFile) (*survey, error) {
 	return v, nil
 }
 
-// surveyFooter surveys f from its footer. It returns nil if f has no intact footer.
+// surveyFooter finds what is live in log file f from its footer. It returns nil if none is intact.
 func (s *Store) surveyFooter(f *logFile) *survey {
 	t := readFooter(f, f.uncached(true))
 	if t == nil {
@@ -239,7 +239,7 @@ func (f *logFile) isBroken() bool {
 	return len(f.mu.broken) > 0
 }
 
-// salvage adds to v, the list of what to preserve from f, all that its undecodable pages may hold.
+// salvage adds to v all that must be preserved from the unreadable page ranges (lost) of file f.
 func (s *Store) salvage(v *survey, f *logFile, lost []ckpt.Gap) {
 	if len(lost) == 0 {
 		return

@@ -432,7 +432,7 @@ func placeOf(p ckpt.Position) *CheckpointPlace {
 	return &CheckpointPlace{File: format.LogName(p.File), Offset: p.Page.Bytes(), Batch: int(p.Batch)}
 }
 
-// contents fills in the segments, and how many index leaves of each leaf file are in use.
+// contents fills in a checkpoint's segments, and how much of each of its index files is in use.
 func (c *slotInfo) contents(r *restored) {
 	used := make(map[string]int)
 	for _, g := range r.segs {

@@ -66,10 +66,10 @@ func (r *replay) adopt(b *restored, parts []foundFile, at ckpt.Position) ([]foun
 	return nil, nil
 }
 
-// reportMissing reports as damage the missing files that the checkpoint covers and that still hold
-// live blocks after the replay. The segments have not lost any records, because the checkpoint has
-// their state. But the blocks in those files are damaged, and reads of them fail. Missing files
-// after the checkpoint are reported by the walker.
+// reportMissing reports as damage the missing log files from before the checkpoint that still hold
+// live blocks after the replay. The segments' LSNs are intact, because the checkpoint has them, but
+// reads of those blocks fail. Missing files after the checkpoint are reported while the log is
+// read.
 func (r *replay) reportMissing(gone map[format.FileSeq]bool) {
 	hot, cold := r.from.Hot.File, r.from.Cold.File
 	for _, f := range slices.Sorted(maps.Keys(gone)) {

@@ -89,10 +89,10 @@ func (g *Segment) scanView(after, upTo block.LSN) (*scanView, error) {
 	return &scanView{settledPart: settledPart{x.Chain.Floor(), x.Opens}, files: g.store.files.Load()}, nil
 }
 
-// scanChain is Scan for records above the floor (the oldest readable LSN). The in-memory chain has
-// all of them, with their current locations, even if their original log files are gone. scanChain
-// reports whether it delivered any record. It delivers none if the floor has meanwhile risen above
-// the LSN after.
+// scanChain is Scan for records above the oldest readable LSN. The in-memory index has all of them,
+// with their current locations, even if their original log files are gone. scanChain reports
+// whether it delivered any record. It delivers none if the oldest readable LSN has meanwhile passed
+// the start of the range.
 func (g *Segment) scanChain(after, upTo block.LSN, maxBytes block.ByteCount, fn func(Record) error) (delivered bool, err error) {
 	buf := slab.Get(int(block.MaxRecordBytes))
 	defer buf.Release()
@@ -121,8 +121,8 @@ func (g *Segment) scanChain(after, upTo block.LSN, maxBytes block.ByteCount, fn 
 	return delivered, nil
 }
 
-// chainRecord is a record of the chain, with the locations of its payload. Its files are pinned
-// until it is read or released.
+// chainRecord is a log record that the index still holds in memory, with the locations of its
+// payload. The payload's files cannot be freed until the record is read or released.
 type chainRecord struct {
 	rec    Record
 	pieces []piece
@@ -135,8 +135,8 @@ func (r *chainRecord) release() {
 	r.pieces = nil
 }
 
-// nextChainRecord returns the first record of the chain in (after, upTo]. It returns nil if there
-// is none, or if the floor (the oldest readable LSN) is above the LSN after.
+// nextChainRecord returns the segment's first record in (after, upTo] from the in-memory index. It
+// returns nil if there is none, or if that range starts below the oldest readable LSN.
 func (g *Segment) nextChainRecord(after, upTo block.LSN) (*chainRecord, error) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -258,8 +258,8 @@ func (c *scanCache) put(d scannedFile) {
 	c.mu.files = append(c.mu.files, d)
 }
 
-// collectRecords finds the records for a scan: the lowest ones on the chain in (after, upTo], as
-// many as maxBytes allows.
+// collectRecords finds the segment's records in (after, upTo] in the log files, lowest LSN first,
+// as many as maxBytes allows.
 func (g *Segment) collectRecords(v *scanView, after, upTo block.LSN, maxBytes block.ByteCount) ([]recordRef, error) {
 	type part struct {
 		file *logFile
@@ -318,7 +318,7 @@ func trimToBudget(refs []recordRef, maxBytes block.ByteCount) (cut []recordRef, 
 	return refs, false
 }
 
-// checkLinks returns NotFound unless refs continue the log without a gap from the LSN in after.
+// checkLinks returns NotFound unless the records in refs follow the given LSN without a gap.
 func checkLinks(id block.SegmentID, refs []recordRef, after block.LSN) error {
 	last := after
 	for i := range refs {
@@ -334,7 +334,7 @@ func checkLinks(id block.SegmentID, refs []recordRef, after block.LSN) error {
 	return nil
 }
 
-// recordsIn returns the segment's changes in f, from the cache as far as possible.
+// recordsIn returns the segment's records in log file f. It decodes only those not yet cached.
 func (g *Segment) recordsIn(f *logFile) ([]recordRef, error) {
 	d := g.store.scans.get(g, f)
 	end := format.PageNo(f.end.Load())

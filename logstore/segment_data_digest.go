@@ -17,7 +17,7 @@ import (
 // included.
 type LeafDigest uint64
 
-// FNV-1a.
+// The offset basis and prime of the 64-bit FNV-1a hash.
 const (
 	digestStart LeafDigest = 0xcbf29ce484222325
 	digestPrime LeafDigest = 0x100000001b3
@@ -38,7 +38,7 @@ func (g *Segment) Digest(at block.LSN, first block.Index, n int) ([]LeafDigest, 
 }
 
 // DeepDigest is like Digest, but reads the data and hashes it with SHA-256. While it runs, it keeps
-// the versions as of at from being discarded. Error kinds: those of Pin and ReadAt.
+// the segment readable as of the given LSN. Error kinds: those of Pin and ReadAt.
 func (g *Segment) DeepDigest(at block.LSN, first block.Index, n int) ([]LeafDigest, error) {
 	release, err := g.Pin(at)
 	if err != nil {

@@ -24,7 +24,7 @@ type Segment struct {
 	floor   atomic.Uint64
 	offPath atomic.Int64 // records not on the chain: pending and annulled
 	dropped atomic.Bool
-	// settled is how far, in records, the oldest readable LSN has advanced since it was logged.
+	// settled counts the records that the oldest readable LSN has passed since it was last logged.
 	settled atomic.Int64
 	// inFlight is the lowest LSN in the batch that is being written, or noneInFlight.
 	inFlight atomic.Uint64
@@ -76,7 +76,7 @@ type Segment struct {
 // has accepted a torn batch that an earlier recovery rejected, because the record of where that
 // batch's file ended is lost.
 type damageState struct {
-	// declared is set if a STATUS says that the segment was found damaged.
+	// declared is set if a STATUS record in the log marks the segment as damaged.
 	declared bool
 	// suspect is set if a lost part of the log may have held records of the segment. proof is set if a
 	// later STATUS record logged the segment's highest LSN, which is then in proofHead.
@@ -88,8 +88,8 @@ type damageState struct {
 // damage notes that a part of the log is lost at this point of the replay.
 func (d *damageState) damage() { d.suspect, d.proof = true, false }
 
-// status applies a STATUS record. head is the segment's highest LSN according to the STATUS, and
-// known is the highest LSN according to the records before it.
+// status applies a STATUS record during a replay. head is the segment's highest LSN as that record
+// states it. The argument known is the highest LSN in the records replayed before it.
 func (d *damageState) status(flags uint8, head, known block.LSN) {
 	switch {
 	case flags&format.FlagCleared != 0: // clears only earlier losses; the suspected loss may be one of them
@@ -140,8 +140,8 @@ func (g *Segment) State() State {
 	}
 }
 
-// AtOrBelow returns the highest LSN of the complete chain at or below lsn, or the floor (the oldest
-// readable LSN) if there is none.
+// AtOrBelow returns the highest LSN, up to lsn, of a record in the gapless part of the segment's
+// log. If there is none, it returns the oldest readable LSN.
 func (g *Segment) AtOrBelow(lsn block.LSN) block.LSN {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -177,7 +177,7 @@ func (g *Segment) setFloorLocked(lsn block.LSN) error {
 	return nil
 }
 
-// publishLocked publishes the chain's state for readers that do not take the lock.
+// publishLocked copies the segment's LSNs and record counts to atomics, for lock-free readers.
 func (g *Segment) publishLocked() {
 	g.mu.index.Weigh()
 	c := &g.mu.index.Chain
@@ -186,7 +186,7 @@ func (g *Segment) publishLocked() {
 	g.offPath.Store(int64(c.Pending() + c.Annulled()))
 }
 
-// noneInFlight is above all LSNs.
+// noneInFlight is the value of Segment.inFlight while no record of the segment is being written.
 const noneInFlight = math.MaxUint64
 
 // isBelowFloor reports whether a record that is about to be logged is at or below the floor (the
@@ -306,7 +306,8 @@ func (g *Segment) unpin(p *pin) {
 }
 
 // allow returns how far toward lsn the oldest readable LSN may rise without passing a pinned LSN.
-// path is the number of records above it now; beyond MaxHeld, all pins are dropped.
+// If more than MaxHeld records (the argument path) are above it, all pins are dropped to save
+// memory.
 func (ps *pins) allow(lsn block.LSN, path int) block.LSN {
 	ps.wanted = max(ps.wanted, lsn)
 	if path > MaxHeld {

@@ -60,9 +60,9 @@ const (
 	// BackupTroubleFor is how long a gateway's report of trouble stays valid. The gateway repeats
 	// the report at a shorter interval.
 	BackupTroubleFor = time.Minute
-	// BackupTroubleNames limits the volumes that a report names.
+	// BackupTroubleNames limits the volumes that a gateway's report of backup trouble names.
 	BackupTroubleNames = 3
-	// BackupTroubleText limits each text in a report, in bytes.
+	// BackupTroubleText limits each string in a gateway's report of backup trouble, in bytes.
 	BackupTroubleText = 1000
 )
 

@@ -55,8 +55,9 @@ func (c *GatewayCalls) EndOrigin(ctx context.Context, volume block.VolumeID, epo
 	return err
 }
 
-// ForgetOrigin records that the backup of a volume no longer needs the restore point that the
-// volume was created from. The volume must have all its data. Error kinds: as for EndOrigin.
+// ForgetOrigin records that a volume's backup no longer needs the restore point that the volume was
+// created from. The volume must have copied all data from that point. Error kinds: as for
+// EndOrigin.
 func (c *GatewayCalls) ForgetOrigin(ctx context.Context, volume block.VolumeID, epoch block.VolumeEpoch) error {
 	_, err := call(ctx, c.link, pb.MetadataClient.EndOrigin, &pb.EndOriginRequest{Volume: IDToPB(volume), Epoch: uint32(epoch), Over: true})
 	return err
@@ -183,8 +184,8 @@ func (c *GatewayCalls) PlaceAgain(ctx context.Context, r ChangeRef) (PGConfig, e
 
 // Attachment is an NBD client that may reconnect to a volume and keep its cached blocks (A12).
 type Attachment struct {
-	// Client is the client's name and the id of its attachment, joined by "/". An empty list would let
-	// any client reconnect, so a list that allows none has one entry with an empty Client.
+	// Client is the client's name and attachment id, joined by "/". It is empty in the placeholder
+	// entry of a list that allows no client to reconnect, because an empty list would allow all.
 	Client string
 	Writes bool // the client has begun to write
 	// Caller is how access lists identify the client. It is zero if that is unknown.

@@ -43,7 +43,7 @@ type Heading struct {
 	Lists bool
 }
 
-// MD returns the heading as gRPC metadata.
+// MD encodes h as gRPC headers.
 func (h Heading) MD() grpcmd.MD {
 	md := grpcmd.MD{}
 	if !h.Cluster.IsZero() {
@@ -64,7 +64,7 @@ func (h Heading) MD() grpcmd.MD {
 	return md
 }
 
-// HeadingOf parses a heading from gRPC metadata. Missing or malformed fields are zero.
+// HeadingOf parses Sextant's headers from gRPC metadata. Missing or malformed fields are zero.
 func HeadingOf(md grpcmd.MD) (h Heading) {
 	get := func(name string) string {
 		if v := md.Get(name); len(v) == 1 {
@@ -112,8 +112,8 @@ func (s *observed) raiseLocked(c block.ClusterID, p Position) {
 	}
 }
 
-// recordHeading records the heading of an answer from the member at addr. It returns an error if the answer
-// is from another cluster.
+// recordHeading records the cluster id and Raft position in the reply headers of the member at
+// addr. It returns an error if the reply is from another cluster.
 func (s *observed) recordHeading(addr string, h Heading) error {
 	if h.Cluster.IsZero() {
 		return nil // an older member

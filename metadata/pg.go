@@ -77,7 +77,7 @@ func (p *PGConfig) Joint() bool { return len(p.Sets) > 1 }
 // (R29).
 func (p *PGConfig) Reducing() bool { return p.Joint() && len(p.Sets[1]) < len(p.Sets[0]) }
 
-// Restoring reports whether the change in progress takes back the copies of a dropped zone.
+// Restoring reports whether the group is adding a zone back that it dropped during an outage.
 func (p *PGConfig) Restoring() bool { return p.Joint() && len(p.Sets[1]) > len(p.Sets[0]) }
 
 // Reduced reports whether the group has dropped a zone, and has no change in progress.
@@ -169,8 +169,8 @@ type ReducedPG struct {
 	PG     block.PGIndex
 	Zone   block.Zone
 	Copies int // remaining copies
-	// Own is set if the metadata service dropped the zone automatically, and so will also take it
-	// back (H28).
+	// Own is set if the metadata service, not an operator, dropped the failed zone. The service then
+	// also adds the zone back (H28).
 	Own bool
 }
 
@@ -220,9 +220,9 @@ type Repair struct {
 	Node   block.NodeID
 	Copies int // copies still on the node
 	Moving int // how many of them are being rebuilt elsewhere now
-	// Kept is set if the copies are not being moved off the node. In is the time until the node is
-	// declared lost, if nothing changes. Why tells the operator what prevents rebuilding the copies
-	// elsewhere, then or at all. Commands in Why are in backquotes, as for NewProblem.
+	// Kept is set if the copies are not being moved off the node. The field In is the time left until
+	// the node is declared lost. The field Why tells the operator what prevents rebuilding the copies
+	// elsewhere, at that time or at all. It puts commands in backquotes, as for NewProblem.
 	Kept bool
 	In   time.Duration
 	Why  string

@@ -124,7 +124,7 @@ func (d *decoder) segmentHealth(p *pb.SegmentHealth) SegmentHealth {
 	}
 }
 
-// RenewedToPB returns one renewal's entry in the reply to a batch of renewals.
+// RenewedToPB encodes the result of one lease renewal, for the reply to a batch of renewals.
 func RenewedToPB(reply *pb.RenewLeaseReply, err error) *pb.RenewedLease {
 	if err == nil {
 		return &pb.RenewedLease{Reply: reply}

@@ -178,7 +178,6 @@ func (h *handshake) refuse(opt option, typ replyType, message string) {
 	h.reply(opt, typ, []byte(clip(message, messageBytesMax)))
 }
 
-// flush sends the queued replies in one write.
 func (h *handshake) flush() error {
 	if len(h.out) == 0 {
 		return nil

@@ -19,8 +19,8 @@ import (
 const (
 	// priorConnPollInterval is how often a delayed write polls the older connections.
 	priorConnPollInterval = 2 * time.Millisecond
-	// settleTime is how long after a connection last waited for memory its client may still be sending
-	// a backlog. Until then, an empty socket does not prove that everything was read.
+	// settleTime is how long a client may need to send its backlog once the server, having been short
+	// of memory, reads from it again. Until then, an empty socket does not prove that all was read.
 	settleTime = 200 * time.Millisecond
 	// stalledAfter is how long a client must have read no replies to count as stalled.
 	stalledAfter = 200 * time.Millisecond

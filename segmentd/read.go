@@ -19,7 +19,8 @@ var runKinds = [...]wire.RunKind{
 	logstore.RunData: wire.RunData,
 }
 
-// admitRead finds the segment that a READ or MAP is for.
+// admitRead decodes and authorizes a READ or MAP request, and returns its segment, or nil if
+// refused.
 func (c *conn) admitRead(h wire.Header, meta []byte, m *wire.Read) (*replica, error) {
 	if h.PayloadLen != 0 {
 		return nil, block.Errorf(block.Invalid, "%v frame must have no payload, but has %d bytes", h.Type, h.PayloadLen)
@@ -114,7 +115,7 @@ type diskReads struct {
 	mean   atomic.Int64 // moving average of the latency, in nanoseconds
 }
 
-// enter admits a read of n blocks, unless that would exceed diskReadBytes.
+// enter counts a disk read of n blocks as in flight, unless that would exceed diskReadBytes.
 func (d *diskReads) enter(n block.Count) bool {
 	if d.blocks.Add(int64(n))*block.Size <= int64(diskReadBytes) {
 		return true
@@ -125,7 +126,7 @@ func (d *diskReads) enter(n block.Count) bool {
 
 func (d *diskReads) leave(n block.Count) { d.blocks.Add(-int64(n)) }
 
-// busy reports whether any read that enter admitted is still waiting for the disk.
+// busy reports whether any read is waiting for the disk.
 func (d *diskReads) busy() bool { return d.blocks.Load() > 0 }
 
 func (d *diskReads) slow() bool { return d.mean.Load() > int64(slowDisk) }
@@ -150,7 +151,6 @@ type readOp struct {
 
 var readOps = sync.Pool{New: func() any { return new(readOp) }}
 
-// newReadOp returns a readOp from the pool, with a buffer of n blocks.
 func newReadOp(c *conn, tag wire.Tag, rep *replica, n block.Count) *readOp {
 	o := readOps.Get().(*readOp)
 	o.c, o.tag, o.replica, o.bare = c, tag, rep, false

@@ -17,8 +17,8 @@ import (
 // the metadata service knows them. The descriptor is written before any data. The metadata service
 // can therefore rebuild its state from the segment daemons, however much of that state it has lost.
 
-// descriptorCheckEvery is the interval between checks for outdated descriptors. Segments created by older
-// releases have none, and a membership change makes a group's descriptors out of date.
+// descriptorCheckEvery is how often segments' copies of their volume metadata are checked. A
+// membership change outdates them, and segments created by older releases have none.
 const descriptorCheckEvery = 10 * time.Second
 
 // ListedCopy describes a segment to a metadata service that is recovering lost metadata.
@@ -30,11 +30,11 @@ type ListedCopy struct {
 	SCL      block.LSN // 0 if the segment is stale or damaged
 }
 
-// descriptors keeps the descriptors of all segments up to date.
+// descriptors keeps up to date the copy of volume and group metadata that each segment stores.
 type descriptors struct {
 	s       *Server
 	marking sync.Mutex // held by markComplete
-	// marked lists the volumes for which the last call to markComplete updated every segment.
+	// marked lists the volumes that markComplete last recorded as fully restored in every segment.
 	marked atomic.Pointer[[]block.VolumeID]
 }
 
@@ -60,7 +60,7 @@ func (c *descriptors) list() (all []ListedCopy, err error) {
 	return all, nil
 }
 
-// run refreshes outdated descriptors until the daemon stops.
+// run periodically refreshes the segments' copies of volume metadata, until the daemon stops.
 func (c *descriptors) run() { c.s.repeat(0, descriptorCheckEvery, nil, func() { c.refresh(nil) }) }
 
 // refresh updates the segments' copies of their volume metadata (descriptors) that are missing or

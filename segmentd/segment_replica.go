@@ -30,7 +30,7 @@ type replica struct {
 	// new segment starts with it set. lagging is set while the periodic comparison with peers (gossip)
 	// finds that one has been ahead for some time.
 	compared, lagging atomic.Bool
-	// writer is the epoch of the last message accepted since the last heartbeat, or 0 (L13).
+	// writer is the epoch of the gateway last heard from, or 0 if none since the last heartbeat (L13).
 	writer atomic.Uint32
 }
 
@@ -40,9 +40,9 @@ func newReplica(log *logstore.Segment, on *disk, core *segment.Core) *replica {
 	return h
 }
 
-// enqueueLocked enqueues ops in the log. The caller must have held h.mu since it admitted them.
-// Otherwise a fence could be enqueued in between, and its reply would omit a write that was
-// admitted before it (trap T4).
+// enqueueLocked enqueues ops in the log. The caller must have held h.mu since it checked their
+// epoch. Otherwise a new gateway's fence could be enqueued in between, and the fence's reply would
+// omit a write that was accepted before it (trap T4).
 func (h *replica) enqueueLocked(ops []logstore.Op) *logstore.Ticket {
 	if invariant.Enabled && h.mu.TryLock() {
 		h.mu.Unlock()
@@ -51,9 +51,9 @@ func (h *replica) enqueueLocked(ops []logstore.Op) *logstore.Ticket {
 	return h.disk.store.Enqueue(ops)
 }
 
-// ack returns an ack with the segment's position for the gateway whose epoch is to, or a refusal if
-// a newer gateway has fenced it. The caller must first wait until everything that the ack should
-// cover is durable.
+// ack returns an ack with the segment's position for the gateway with the given epoch, or a refusal
+// if a newer gateway has fenced the segment. The caller must first wait until everything that the
+// ack should cover is durable.
 func (h *replica) ack(to block.VolumeEpoch, stamp wire.Stamp) (wire.Ack, *wire.Refuse) {
 	st := h.log.State()
 	h.mu.Lock()
@@ -71,7 +71,6 @@ func (h *replica) appendAck(b []byte, tag wire.Tag, to block.VolumeEpoch, stamp 
 	return ack.Append(b, tag)
 }
 
-// ref returns the segment's volume, group and id, for reports.
 func (h *replica) ref() SegmentRef {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -43,8 +43,8 @@ type frame struct {
 	tag     wire.Tag
 }
 
-// pendingAck is an ack to send to a segment's writer at the end of a round. One ack covers all of
-// the round's messages for that segment (R6).
+// pendingAck is an ack to send to a gateway once a batch of messages is on disk. One ack covers all
+// of the batch's messages for one segment (R6).
 type pendingAck struct {
 	replica  *replica
 	tag      wire.Tag
@@ -73,7 +73,7 @@ func (r *round) full() bool { return r.bytes >= roundBytes || len(r.frames) >= r
 
 func (r *round) empty() bool { return len(r.frames) == 0 && len(r.acks) == 0 }
 
-// scheduleAck schedules an ack to the segment's writer that covers this message.
+// scheduleAck arranges for an ack to be sent to a segment's gateway once the batch is on disk.
 func (r *round) scheduleAck(a pendingAck) {
 	for i := range r.acks {
 		if b := &r.acks[i]; b.replica == a.replica && b.epoch == a.epoch {
@@ -92,7 +92,7 @@ func (r *round) dropAck(h *replica) {
 	}
 }
 
-// add moves the contents of the later round o to the end of r.
+// add moves the messages and pending acks of o, a later batch, to the end of r.
 func (r *round) add(o *round) {
 	r.frames = append(r.frames, o.frames...)
 	r.bytes += o.bytes
@@ -102,7 +102,7 @@ func (r *round) add(o *round) {
 	o.frames, o.bytes, o.acks = o.frames[:0], 0, o.acks[:0]
 }
 
-// finish waits for the disk, and then sends the replies.
+// finish waits until the batch's records are on disk, and then sends the replies.
 func (r *round) finish() {
 	c := r.c
 	for _, f := range r.frames {
@@ -147,7 +147,7 @@ func (r *round) send(head []byte) {
 	_ = r.c.w.Queue(head, nil, nil) // the reader detects a broken connection
 }
 
-// release releases the payloads of the round's frames, and keeps the frames for reuse.
+// release frees the payloads of the batch's messages, and keeps the frame structs for reuse.
 func (r *round) release() {
 	for _, f := range r.frames {
 		releaseBuffer(f.payload)
@@ -184,14 +184,15 @@ type finisher struct {
 
 func (f *finisher) init() { f.mu.changed.L = &f.mu }
 
-// idle reports whether no round is in progress.
+// idle reports whether no batch of writes is waiting for the disk in the background.
 func (f *finisher) idle() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return !f.mu.busy
 }
 
-// pass queues the batch of messages r, and returns an empty one. It blocks while the queue is full.
+// pass hands batch r to the background goroutine, and returns an empty batch. It blocks while the
+// queue is full.
 func (f *finisher) pass(r *round) *round {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -215,7 +216,7 @@ func (f *finisher) pass(r *round) *round {
 	return next
 }
 
-// run finishes rounds until none is waiting.
+// run waits for each queued batch to reach the disk and sends its replies, until none is left.
 func (f *finisher) run() {
 	defer f.tasks.Done()
 	f.mu.Lock()

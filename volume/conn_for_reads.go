@@ -169,7 +169,6 @@ func (c *readConn) run() {
 	c.failAll(block.Closed)
 }
 
-// failAll fails all outstanding requests because the connection is gone.
 func (c *readConn) failAll(err error) {
 	c.mu.Lock()
 	var lost []replyHandler

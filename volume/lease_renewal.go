@@ -211,7 +211,7 @@ func (w *leaseWaiters) resume() {
 	b.run()
 }
 
-// fail fails the operations that have waited for at least the given time.
+// fail fails with err the operations that have waited at least this long for a lease renewal.
 func (w *leaseWaiters) fail(b *outbox, waited pg.Time, err error) {
 	now := w.now()
 	awake := w.pauses.runningSince(now)

@@ -15,8 +15,8 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// group is a protection group that has segments. It runs the group's pg.Machine, and does the I/O
-// that the machine asks for.
+// group is a protection group that has segments. It runs the group's state machine (pg.Machine),
+// and does the I/O that the state machine asks for.
 type group struct {
 	v          *Volume
 	index      block.PGIndex
@@ -45,15 +45,15 @@ type group struct {
 	}
 }
 
-// record is a pg.Record together with the resources that it references.
 type record struct {
 	pg.Record
 	op  *writeOp
 	buf *slab.Buffer // backs Payload, or nil
-	// checked is true if it is known whether the write only overwrites existing blocks. If not, a
-	// write that is refused because the disks are full asks a segment, and is then retried.
+	// checked is set once it is known whether the write only overwrites allocated blocks. If full
+	// disks refuse an unchecked write, the gateway asks a segment which blocks exist, and retries.
 	checked bool
-	// timedOutBytes is 0 until the write times out, and then its share of the volume's total.
+	// timedOutBytes is the memory that this write counts toward its volume's total for timed-out
+	// writes. It is 0 until the write times out.
 	timedOutBytes block.ByteCount
 }
 
@@ -78,7 +78,7 @@ func newGroup(v *Volume, cfg metadata.PGConfig) (*group, error) {
 	return g, nil
 }
 
-// attach connects the group to the daemons of its segments, and tells the machine which links are up.
+// attach connects the group to its segment daemons, and tells its state machine which links are up.
 func (g *group) attach(b *outbox) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -135,8 +135,8 @@ func (g *group) matches(id *wire.Identity, m quorum.Member) bool {
 	return id.Volume == g.v.info.ID && id.PG == g.index && int(m) < len(r.members) && id.Segment == r.members[m].ID
 }
 
-// step passes an input to the machine and carries out the effects. Links to flush and waiters to
-// notify are collected in b.
+// step passes an input to the group's state machine, and carries out the effects. It collects in b
+// the links to flush and the waiters to notify.
 func (g *group) step(b *outbox, in pg.Input) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -146,8 +146,8 @@ func (g *group) step(b *outbox, in pg.Input) {
 	g.stepLocked(b, in)
 }
 
-// stepFromLink is like step for an event that a link reports about a member. It drops the event if
-// the member's number was freed or reassigned after the link looked it up.
+// stepFromLink passes an event from a daemon connection to the group's state machine. It drops the
+// event if the group no longer reaches that member over l, as after a membership change.
 func (g *group) stepFromLink(b *outbox, l *link, in pg.Input) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -260,8 +260,7 @@ func (g *group) freeLocked(owner any) {
 	records.Put(r)
 }
 
-// identity returns the identity for a message to segment s. It carries the newest membership epoch
-// (R2).
+// identity returns the ids and the current epochs that address a message to segment s (R2).
 func (g *group) identity(s block.SegmentID) wire.Identity {
 	return wire.Identity{
 		Cluster: g.v.cfg.Pool.cfg.Cluster, Volume: g.v.info.ID, Segment: s, PG: g.index,
@@ -276,7 +275,7 @@ func (g *group) sendLocked(b *outbox, s *pg.Send) {
 	b.link(r.links[s.Member])
 }
 
-// framer encodes the messages of a group's machine as frames. It reuses its buffers.
+// framer encodes a group's outgoing messages as wire frames. It reuses its buffers.
 type framer struct {
 	encoded     wire.Batch
 	lastRecords []*pg.Record // the records in encoded; reset to nil after each step
@@ -334,7 +333,7 @@ const (
 	// maxPoolRingBytes limits the committed records that all volumes of a gateway keep in memory.
 	// While the backup store is down, every volume that is written keeps some for it (K6).
 	maxPoolRingBytes = block.GiB
-	// ringLimitInterval is how often these limits are enforced.
+	// ringLimitInterval is how often the memory limits on recent log records are enforced.
 	ringLimitInterval = 500 * time.Millisecond
 )
 
@@ -474,8 +473,8 @@ func (v *Volume) tickLoop() {
 // members that lag.
 func (v *Volume) needsTicks() bool { return !v.ticker.empty() || v.activeRings.Load() > 0 }
 
-// tick steps the group with a Tick. It then fails the queued reads that have exceeded the I/O
-// timeout (B5) and retries the others.
+// tick lets the group's state machine check its timers. It then fails the queued reads that have
+// exceeded the I/O timeout (B5) and retries the others.
 func (g *group) tick(b *outbox) pg.Phase {
 	g.mu.Lock()
 	defer g.mu.Unlock()

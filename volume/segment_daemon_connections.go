@@ -121,7 +121,7 @@ type idleWait struct {
 
 func newIdleWait() idleWait { return idleWait{wakeup: make(chan struct{}, 1)} }
 
-// wake wakes the sleeper. Call it after creating work.
+// wake wakes the polling goroutine if it sleeps. Call it after creating work.
 func (w *idleWait) wake() {
 	if w.asleep.Load() && w.asleep.CompareAndSwap(true, false) {
 		signal(w.wakeup)
@@ -166,8 +166,8 @@ type route struct {
 	member quorum.Member
 }
 
-// link holds the two connections to one segment daemon. One carries records and their acks. The
-// other carries reads, so that reads do not wait behind records.
+// link holds the two connections to one segment daemon. One carries writes (log records) and their
+// acks. The other carries reads, so that reads do not wait behind writes.
 type link struct {
 	pool *Pool
 	log  *slog.Logger
@@ -175,15 +175,16 @@ type link struct {
 	disk block.DiskID
 
 	reads readConn
-	// boot is the daemon's boot number, from the handshake of the record connection.
+	// boot is the daemon's boot number, from the handshake of the connection for writes.
 	boot atomic.Uint64
-	// level is the daemon's wire protocol version, from the handshake of the record connection.
+	// level is the daemon's wire protocol version, from the handshake of the connection for writes.
 	level atomic.Uint32
-	// out is the live record connection, or nil.
+	// out is the connection that carries writes to the daemon, or nil while it is down.
 	out atomic.Pointer[recordConn]
-	// unreachable is true if the last attempt to dial the record connection failed.
+	// unreachable is true if the last attempt to dial the connection for writes failed.
 	unreachable atomic.Bool
-	// fetches counts the socket reads on the record connection, which show that the daemon answers.
+	// fetches counts the socket reads on the connection for writes, as a sign that the daemon is
+	// alive.
 	fetches atomic.Uint64
 	// routes maps the tag of a reply, by its lower half, to the group and member that it is for. Free
 	// slots are nil. The slice is only appended to, so readers need no lock.
@@ -209,7 +210,7 @@ type recordConn struct {
 	waiting  waitList
 }
 
-// hangUp shuts down a record connection. Its reader then sees EOF and closes it.
+// hangUp shuts down a connection to a daemon. Its reader then sees EOF and closes it.
 func hangUp(nc *net.TCPConn) {
 	_ = nc.CloseRead() // fails only if it is closed or no longer connected
 	_ = nc.CloseWrite()
@@ -258,7 +259,7 @@ func (l *link) route(tag wire.Tag) *route {
 	return nil
 }
 
-// allRoutes iterates over the routes that exist now.
+// allRoutes iterates over the group members that use this link now.
 func (l *link) allRoutes(yield func(*route) bool) {
 	p := l.routes.Load()
 	if p == nil {
@@ -294,7 +295,7 @@ func (l *link) flush() {
 	}
 }
 
-// run keeps the record connection up until the pool closes.
+// run keeps the connection that carries writes to the daemon up until the pool closes.
 func (l *link) run() {
 	l.redialLoop("records", func(ctx context.Context) (bool, error) {
 		nc, r, err := l.dial(ctx, wire.ForWrites)
@@ -384,7 +385,7 @@ func (l *link) wanted() <-chan struct{} {
 	return wanted
 }
 
-// wantLocked wakes the goroutines that wait for a group to use the link before they redial.
+// wantLocked signals that a group now uses the link, so that its connections are redialed.
 func (l *link) wantLocked() {
 	if l.mu.wanted != nil {
 		close(l.mu.wanted)

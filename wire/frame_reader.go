@@ -56,8 +56,8 @@ func (r *Reader) Fetch() error {
 }
 
 // Whole returns the next frame if it is completely buffered. It never reads from the connection: if
-// the result whole is false, the caller should call Fetch. It is for connections with short frames,
-// since a frame longer than the buffer is an error of kind Invalid.
+// it returns false, the caller should call Fetch. It is for connections with short frames, since a
+// frame longer than the buffer is an error of kind Invalid.
 func (r *Reader) Whole() (h Header, meta []byte, whole bool, err error) {
 	if !r.Buffered() {
 		if r.to-r.from < HeaderSize {
@@ -100,8 +100,7 @@ func (r *Reader) Next() (Header, []byte, error) {
 	return h, r.meta, h.CheckMeta(r.meta)
 }
 
-// readMore reads once into the buffer. within says whether the read is inside a frame or between two
-// frames.
+// readMore reads once into the buffer. The argument is true if a frame is partly received.
 func (r *Reader) readMore(within bool) error {
 	r.within = within
 	if r.from > 0 {

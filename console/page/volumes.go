@@ -28,7 +28,6 @@ func (k *view) lateThreshold() time.Duration {
 	return time.Minute
 }
 
-// volume is a volume with its display state.
 type volume struct {
 	metadata.Volume
 	Severity severity

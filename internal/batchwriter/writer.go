@@ -146,7 +146,7 @@ func (w *Writer) QueueAll(pieces []Piece) error {
 // QueuedBytes returns the number of bytes that have been queued but not yet sent or dropped.
 func (w *Writer) QueuedBytes() block.ByteCount { return block.ByteCount(max(w.queued.Load(), 0)) }
 
-// Stats holds a Writer's counters, which start at New.
+// Stats holds a Writer's counters since its creation.
 type Stats struct {
 	// Writes counts the writes that sent at least one byte. HandOffs counts how often the
 	// background goroutine was woken.
@@ -281,7 +281,7 @@ func (w *Writer) Drain(ctx context.Context) error {
 }
 
 // Close closes the connection, drops unsent messages and waits for any write in progress to end.
-// All owners have been released when it returns. It may be called more than once.
+// When it returns, all message buffers have been released. It may be called more than once.
 func (w *Writer) Close() error {
 	w.mu.Lock()
 	if w.mu.closed {
@@ -325,7 +325,7 @@ const (
 // needed. *slab.Buffer implements Releaser.
 type Releaser interface{ Release() }
 
-// claim defers the release of owner until all pieces before index end have been sent.
+// claim keeps a message's buffer (owner) until the batch's pieces before index end have been sent.
 type claim struct {
 	owner Releaser
 	end   int
@@ -348,7 +348,7 @@ type batch struct {
 	open bool   // the last piece is the tail of head and may grow
 }
 
-// addHead appends a copy of p.
+// addHead appends a copy of p, a message's header, to the batch.
 func (b *batch) addHead(p []byte) {
 	for len(p) > 0 {
 		if len(b.head) == cap(b.head) {
@@ -369,7 +369,7 @@ func (b *batch) addHead(p []byte) {
 	}
 }
 
-// addBody appends p without copying it.
+// addBody appends p, a message's payload, to the batch without copying it.
 func (b *batch) addBody(p []byte) {
 	if len(p) > 0 {
 		b.pieces = append(b.pieces, p)
@@ -377,8 +377,8 @@ func (b *batch) addBody(p []byte) {
 	}
 }
 
-// addClaim arranges for o, a message's owner, to be released once everything added so far is sent.
-// If that message has no body, the release may also wait for the next message's head.
+// addClaim arranges for a message's buffer o to be released once everything added so far is sent.
+// If that message has no body, the release may also wait for the next message's header.
 func (b *batch) addClaim(o Releaser) {
 	if o != nil {
 		b.claims = append(b.claims, claim{owner: o, end: len(b.pieces)})
@@ -387,7 +387,7 @@ func (b *batch) addClaim(o Releaser) {
 
 func (b *batch) empty() bool { return b.next == len(b.pieces) }
 
-// advance marks the next n bytes as sent, and releases the owners whose bytes are now all sent.
+// advance marks the next n bytes as sent, and releases the buffers that are now completely sent.
 func (b *batch) advance(n int) {
 	for n > 0 {
 		p := b.pieces[b.next]
@@ -404,8 +404,8 @@ func (b *batch) advance(n int) {
 	}
 }
 
-// reset releases all remaining owners and empties the batch for reuse. It keeps the batch's memory
-// unless that has grown beyond keepPieces.
+// reset releases the buffers of unsent messages, and empties the batch for reuse. It keeps the
+// batch's own memory unless that has grown beyond keepPieces.
 func (b *batch) reset() {
 	for _, c := range b.claims[b.freed:] {
 		c.owner.Release()

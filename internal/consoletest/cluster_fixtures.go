@@ -265,7 +265,7 @@ func large() *page.Known {
 	return k
 }
 
-// degradedMap returns a map in which about lack groups are missing copies, most of them near the end.
+// degradedMap returns a map with roughly the given number of degraded groups, most near the end.
 func degradedMap(v *metadata.Volume, lack int) (m metadata.VolumeMap) {
 	for i, begins := 0, v.PGs-3*lack; i < v.PGs; i++ {
 		s := metadata.GroupWhole

@@ -16,7 +16,7 @@ const (
 	Quantum = block.MaxRecordBytes
 )
 
-// Room returns how many bytes a sender may add to a connection without waiting for a turn. It
+// Room returns how many bytes a sender may queue on a connection without joining its wait list. It
 // returns 0 if another sender is waiting, so that no sender is overtaken.
 func Room(queued block.ByteCount, waiting bool) block.ByteCount {
 	switch {
@@ -99,7 +99,7 @@ func (q *Queue[V, S]) Next(queued block.ByteCount) (sender S, allowance block.By
 	return sender, 0, false
 }
 
-// Charge records how many bytes were sent in the turn that Next returned last.
+// Charge records how many bytes the sender that Next returned last has sent.
 func (q *Queue[V, S]) Charge(sent block.ByteCount) { q.order[0].used += sent }
 
 // shift removes and returns the first element, and drops the slice's reference to it.

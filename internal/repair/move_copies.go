@@ -14,10 +14,9 @@ import (
 // (rebalance_disks.go). Both use each disk's projected load, so a round does not repeat a move that is
 // already in progress.
 
-// incompleteReason is the reason why no copy moves although there is room.
+// incompleteReason explains to the operator why no copy moves although other disks have room.
 const incompleteReason = "a group's copies move only when all of them are complete"
 
-// disk is a node's disk, with its current and projected load.
 type disk struct {
 	node *metadata.Node
 	open bool // it may receive copies
@@ -82,18 +81,18 @@ func (r *round) disks() *disks {
 	return d
 }
 
-// mover moves copies off disks.
+// mover plans moves of copies to other disks, to free space or to rebalance.
 type mover struct {
 	r      *round
 	disks  *disks
 	takers *placement.Takers
-	// onRefresh, if not nil, is called at the start and after each move.
+	// onRefresh, if not nil, is called before the first move is planned, and after each one.
 	onRefresh func()
 	// isSource reports whether a disk should give up copies, isTarget whether a disk should receive
 	// copies, and fits whether a copy may move between two such disks.
 	isSource, isTarget func(*disk) bool
 	fits               func(from, to *disk, size block.ByteCount) bool
-	// allowIncomplete allows the leaving copy to be incomplete, because its disk may be full.
+	// allowIncomplete lets a copy move although it lacks writes, as it may if its disk is full.
 	allowIncomplete bool
 
 	// ready holds the disks that a copy can be moved off now. eventually holds those that a copy can
@@ -156,7 +155,7 @@ func (s *mover) refresh() {
 	}
 }
 
-// volume begins to move copies of a volume.
+// volume plans moves of v's copies off the disks that should give up copies.
 func (s *mover) volume(v *Volume) {
 	r := s.r
 	if s.marks == nil {
@@ -187,7 +186,7 @@ func (s *mover) wait() {
 	}
 }
 
-// group begins to move a copy of a group, and reports whether it did.
+// group plans to move one copy of v's group i to another disk, and reports whether it did.
 func (s *mover) group(v *Volume, i block.PGIndex) bool {
 	r := s.r
 	pg, placed, err := r.committed.Group(v.ID, i)

@@ -90,8 +90,8 @@ func (r *Registry) buildDescriptor(ctx context.Context, id block.VolumeID, group
 	return segment.Card{Text: string(text), Member: group.Membership}, err
 }
 
-// Whole updates a restored volume's segment descriptor to record that the volume has copied all its
-// data from the backup. marked reports whether the descriptor already recorded that.
+// Whole updates a segment's copy of its volume's metadata to record that the restored volume has
+// copied all its data from the backup. marked reports whether card already recorded that.
 func (*Registry) Whole(card segment.Card) (complete segment.Card, marked bool) {
 	c, err := metadata.OpenCard([]byte(card.Text))
 	if err != nil || card.Text == "" {
@@ -131,8 +131,8 @@ func highestPosition(reg *segmentd.Registration) (at metadata.Position) {
 const inventoryTimeout = 5 * time.Second
 
 // sendInventory sends the list of this daemon's segments to a metadata member that is rebuilding
-// lost metadata from such lists. It is called after a request found no leader, and why is that
-// request's error. It returns why, or its own error if the list cannot be sent.
+// lost metadata from such lists. It is called after a request found no leader. It returns that
+// request's error (the argument why), or its own error if the list cannot be sent.
 func (r *Registry) sendInventory(ctx context.Context, id segmentd.Identity, length block.LogLength,
 	copies func() ([]segmentd.ListedCopy, error), why error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inventoryTimeout)

@@ -24,7 +24,7 @@ type Pool struct {
 	next int // the CLOCK hand: an index into open
 }
 
-// NewPool returns a pool that keeps up to most files open.
+// NewPool returns a pool that keeps at most the given number of files open.
 func NewPool(fs FS, most int) *Pool { return &Pool{FS: fs, limit: max(most, 1)} }
 
 // File returns a pooled file. mode is the same as for FS.OpenFile. The file is opened lazily, so
@@ -93,7 +93,7 @@ func (f *pooled) hold(must bool) (File, error) {
 	return file, nil
 }
 
-// enter adds a user and returns true if the file is open.
+// enter registers a call in progress, which keeps the file open. It returns false if f is closed.
 func (f *pooled) enter() bool {
 	for n := f.users.Load(); n != closed; n = f.users.Load() {
 		if f.users.CompareAndSwap(n, n+1) {
@@ -115,8 +115,6 @@ func (p *Pool) add(f *pooled) {
 	p.open = append(p.open, f)
 }
 
-// takeLocked removes the open file f from the list, and returns the underlying file for the caller
-// to close. If f is in use, it does nothing and returns nil.
 func (p *Pool) takeLocked(f *pooled) File {
 	file := f.file // f cannot be reopened while it is in the list
 	if !f.users.CompareAndSwap(0, closed) {
@@ -131,7 +129,7 @@ func (p *Pool) takeLocked(f *pooled) File {
 }
 
 // idle evicts the next unused file, and returns it for the caller to close. It returns nil if all
-// files are in use, or if fewer than least files are open.
+// files are in use, or if fewer than the given number are open.
 func (p *Pool) idle(least int) File {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -285,8 +283,6 @@ func (f *pooled) Close() error {
 	return file.Close()
 }
 
-// drop removes f from the list, and returns the underlying file for the caller to close. It returns
-// nil if f is not open.
 func (p *Pool) drop(f *pooled) File {
 	p.mu.Lock()
 	defer p.mu.Unlock()

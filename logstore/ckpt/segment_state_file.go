@@ -20,7 +20,7 @@ func (p Place) Before(b format.BatchSeq, item int) bool {
 	return b < p.Batch || (b == p.Batch && item < p.Items)
 }
 
-// Segment is the state of a segment at one point between two records.
+// Segment is a segment's state as a checkpoint saves it. It never includes part of a record.
 type Segment struct {
 	Idx      format.SegIndex
 	ID       block.SegmentID

@@ -25,7 +25,7 @@ type Setting struct {
 	bareUnit  string // the unit of a number typed without one; if empty, such a number is refused
 }
 
-// All returns the numeric settings, in table order.
+// All returns the numeric settings, in the order of their definitions.
 func All() []*Setting { return slices.Clone(all) }
 
 // defaultWord is what users type for the default value.
@@ -149,7 +149,7 @@ func (w *Word) read(text string) (Change, error) {
 // know.
 type Texts map[string]string
 
-// all holds the settings in table order. Only add writes to it.
+// all holds the numeric settings in the order of their definitions. Only add writes to it.
 var all []*Setting
 
 // The table of settings. To add a setting, add a line here, and read its value from Values. Members
@@ -161,12 +161,13 @@ var (
 	DownAfter   = add("down-after", Seconds, 3, 3, minute, "time without a heartbeat until a node is down")
 	LostAfter   = add("lost-after", Seconds, 10*minute, minute, 30*day, "time until status advises replacing a node that is down")
 	RepairAfter = orOff(add("repair-after", OrOff, 10*minute, 5, 30*day, "time until a failed node's copies are rebuilt"))
-	// ZoneReduceAfter is when quorums stop counting a failed zone. Its copies are not rebuilt.
+	// ZoneReduceAfter is how long a zone may be down before groups drop its copies from their quorums.
+	// Those copies are not rebuilt.
 	ZoneReduceAfter = orOff(add("zone-reduce-after", OrOff, 60*minute, 5, 30*day, "time until attached volumes drop a failed zone"))
 
 	RepairRate  = add("repair-rate", Bytes, 2<<30, 16<<20, 2<<30, "bytes that each daemon may copy per second for repair")
 	BackupEvery = add("backup-every", Seconds, 5, 1, 60*minute, "how long a write may wait before it is backed up")
-	// BackupVerify is off by default, because reading a store can cost more than keeping it.
+	// BackupVerify is off by default, because providers can charge more for reads than for storage.
 	BackupVerify = orOff(add("backup-verify", OrOff, 0, minute, 3650*day, "how often all data in the backup is read back"))
 
 	KeepSeconds = retention("s", add("keep-seconds", Seconds, 7*day, minute, 3650*day, "how long the backup keeps every restore point"))

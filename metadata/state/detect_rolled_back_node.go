@@ -26,10 +26,10 @@ type Past struct {
 	WentBack bool
 }
 
-// Verdict is the decision on a starting segment daemon.
+// Verdict says whether a starting segment daemon's directory is current, rolled back or cloned.
 type Verdict uint8
 
-// The verdicts.
+// The possible results of Past.Judge.
 const (
 	Welcome Verdict = iota
 	Waits           // another process of the node is alive, so one of the two is a clone (D4)
@@ -82,8 +82,8 @@ type NodeLength struct {
 	Length block.LogLength
 }
 
-// Longer returns the command that records the reported log lengths that exceed the committed ones,
-// or nil if none does.
+// Longer returns a Raft command that records the length of each node's log that has grown beyond
+// its committed length, or nil if none has.
 func (ns *nodes) Longer(told []NodeLength) *pb.Command {
 	c := &pb.NoteLengths{}
 	for _, t := range told {
@@ -98,8 +98,9 @@ func (ns *nodes) Longer(told []NodeLength) *pb.Command {
 	return &pb.Command{Body: &pb.Command_NoteLengths{NoteLengths: c}}
 }
 
-// noteLengths records log lengths. It ignores a length reported under an earlier boot number,
-// because the node may since have restarted on an older copy of its directory.
+// noteLengths records how long each node's log is, to detect a later rollback. It ignores lengths
+// from an earlier boot, because the node may since have restarted on an older copy of its
+// directory.
 func (ns *nodes) noteLengths(c *pb.NoteLengths) {
 	for _, t := range c.GetNodes() {
 		if n := ns.byNumber[t.GetNumber()]; n != nil && n.boot == block.Boot(t.GetBoot()) {

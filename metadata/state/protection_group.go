@@ -178,7 +178,6 @@ func (s *segmentRange) add(r metadata.SegmentRef) {
 	s.pgs = span{min(s.pgs.first, r.PG), max(s.pgs.last, r.PG)}
 }
 
-// span is an inclusive range of groups.
 type span struct{ first, last block.PGIndex }
 
 var allGroups = span{0, math.MaxUint32}
@@ -218,7 +217,7 @@ func (gs *groups) drop(n *node, among span, match func(block.SegmentID) bool) in
 	return gone
 }
 
-// joins counts a new copy on a node.
+// joins counts a new copy of this volume on the node with the given number.
 func (gs *groups) joins(number uint32) {
 	if gs.on == nil {
 		gs.on = make(map[uint32]int)
@@ -227,8 +226,8 @@ func (gs *groups) joins(number uint32) {
 	gs.nodes.byNumber[number].segments++
 }
 
-// leave subtracts copies from the number of this volume's copies on a node. The node's total over
-// all volumes is unchanged, because the node may still have to delete them.
+// leave lowers the count of this volume's copies on the node with the given number. The node's
+// total over all volumes is unchanged, because the node may still have to delete those copies.
 func (gs *groups) leave(number uint32, copies int) {
 	if gs.on[number] -= copies; gs.on[number] == 0 {
 		delete(gs.on, number)

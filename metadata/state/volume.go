@@ -260,7 +260,7 @@ func (v *Volume) inherit(source *Volume) {
 	v.inheritAccess(source.cluster, source.access)
 }
 
-// inheritAccess gives a new volume the clients of another volume's access list, if there is one (C12).
+// inheritAccess gives a new volume the clients of another volume's access list, if any (C12).
 func (v *Volume) inheritAccess(cl *cluster, as *metadata.Access) {
 	if as.Listed() {
 		v.access = &metadata.Access{Number: metadata.AccessNumber(cl.applied), Clients: as.Clients}

@@ -23,8 +23,8 @@ func (s *State) ledgerSettings() ledger.Settings {
 	}
 }
 
-// prepareLedger creates the ledger once the cluster version supports it, and sets its clock from
-// the command.
+// prepareLedger creates the ledger of backup records once the cluster version supports it, and sets
+// the ledger's clock from the command.
 func (s *State) prepareLedger(c *pb.Command) {
 	now := record.TimeFromPB(c.GetClockNs())
 	if s.ledger != nil {
@@ -75,8 +75,8 @@ func (s *State) restartLedger() {
 	s.ledger.Restart()
 }
 
-// updateLedger updates the backup record of the volume that command c may have changed, and those
-// of the volumes in news, which c is known to have changed.
+// updateLedger updates the backup records of the volume that command c may have changed, and of the
+// listed volumes, which c is known to have changed.
 func (s *State) updateLedger(c *pb.Command, news []block.VolumeID) {
 	if s.ledger == nil {
 		return
@@ -160,8 +160,8 @@ func (s *State) applyBackup(op []byte) Result {
 	return Result{News: []block.VolumeID{v.id}}
 }
 
-// keepAtLeast raises each of the cluster's backup retention settings to at least its value in keep,
-// the retention of an existing backup store that the cluster has taken over (K30).
+// keepAtLeast raises the cluster's backup retention settings to at least the given ones, which are
+// those of an existing backup store that the cluster has taken over (K30).
 func (s *State) keepAtLeast(keep record.Retention) {
 	if keep == (record.Retention{}) {
 		return
@@ -179,7 +179,7 @@ func (s *State) keepAtLeast(keep record.Retention) {
 	}
 }
 
-// backup loads one of the backup records, which follow all volumes in a snapshot.
+// backup loads one backup record from a Raft snapshot, in which they follow all volumes.
 func (l *loader) backup(encoded []byte) error {
 	if l.ledger == nil {
 		l.ledger = &ledger.Loader{Cluster: l.s.cluster.id, Settings: l.s.ledgerSettings(), Volume: func(id block.VolumeID) (metadata.Volume, bool) {

@@ -85,9 +85,9 @@ func (v *Volume) resetRewrite() {
 	}
 }
 
-// noteStored updates the flags that record whether a backup store may hold data of an encrypted
-// volume. If moved is true, the cluster has switched stores, so a former store may hold some too.
-// Neither flag is ever cleared, because there is no way to know what those stores still hold.
+// noteStored records that the backup store may hold data of an encrypted volume (v.stored) and, if
+// the cluster has just switched stores, that a former store may too (v.moved). Neither flag is ever
+// cleared, because there is no way to know what those stores still hold.
 func (v *Volume) noteStored(moved bool) {
 	v.moved = v.moved || v.stored && moved
 	v.stored = v.stored || v.keys != nil && v.cluster.stores && !v.unsaved
@@ -174,8 +174,8 @@ func (s keysSince) gone(k *metadata.Keys) block.VolumeEpoch {
 	return 0
 }
 
-// of returns only the entries for the data keys in keys. The others must go, because a new key may
-// reuse the number of a dropped key.
+// of returns the history of key rotations without the entries of keys that are not listed. Those
+// must go, because a new key may reuse the number of a dropped key.
 func (s keysSince) of(keys []block.KeyNumber) keysSince {
 	return slices.DeleteFunc(s, func(x keySince) bool { return !slices.Contains(keys, x.key) })
 }

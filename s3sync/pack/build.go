@@ -33,7 +33,7 @@ const (
 	MaxTable = 1 * block.GiB
 )
 
-// Version is a range of blocks as of one restore point (a Run), together with its data.
+// Version is the content of a range of blocks as of one restore point.
 type Version struct {
 	Run
 	Data []byte
@@ -68,8 +68,8 @@ func NewBuilder() *Builder {
 	return &Builder{zip: z}
 }
 
-// Begin discards anything that was added, and starts a pack whose restore points are numbered first
-// or higher.
+// Begin discards anything that was added, and starts a new pack. No restore point in the pack may
+// have a lower number than the argument.
 func (b *Builder) Begin(first MomentNumber) {
 	b.parts, b.first, b.encrypted = nil, first, false
 	b.out = append(make([]byte, 0, b.last+b.last/8), magic...)
@@ -133,7 +133,6 @@ func (b *Builder) Add(group block.PGIndex, after, upTo block.LSN, versions []Ver
 	return nil
 }
 
-// endChunk writes the buffered data as a chunk.
 func (b *Builder) endChunk(t *Table) {
 	if len(b.raw) == 0 {
 		return

@@ -13,8 +13,8 @@ import (
 // Fetch reads a byte range of a pack's object.
 type Fetch func(offset, length block.ByteCount) ([]byte, error)
 
-// tailBytes is the size of the first read, from the end of the pack. It usually covers the whole
-// info.
+// tailBytes is how much is read from the end of a pack to open it. That usually covers the trailer
+// and the pack's metadata (Info).
 const tailBytes = 64 * block.KiB
 
 // Pack is an open pack.
@@ -37,14 +37,14 @@ func NewReader() *Reader {
 	return &Reader{zip: z}
 }
 
-// Open reads the info of a pack of the given size. Error kinds: those of fetch; Corrupt; Version if
-// a newer build wrote the pack.
+// Open reads the metadata of a pack of the given size. Error kinds: those of fetch; Corrupt;
+// Version if a newer build wrote the pack.
 func (r *Reader) Open(size block.ByteCount, fetch Fetch) (*Pack, error) {
 	return r.open(size, fetch, decodeInfo)
 }
 
-// Scan is Open, but passes the restore points to visit in order and leaves Moments empty. visit
-// may be nil.
+// Scan is like Open, but passes the pack's restore points to visit, in order, instead of keeping
+// them in Info.Moments. visit may be nil.
 func (r *Reader) Scan(size block.ByteCount, fetch Fetch, visit func(Moment)) (*Pack, error) {
 	return r.open(size, fetch, func(b []byte) (*Info, error) { return scanInfo(b, visit) })
 }
@@ -100,7 +100,8 @@ func (p *Pack) decompress(stored []byte, sum block.Sum, n block.ByteCount) ([]by
 	return b, nil
 }
 
-// Table reads the table of a part. It returns nil if no block of the group has changed.
+// Table reads the list of changed blocks in one group's part of the pack. It is nil if none
+// changed.
 func (p *Pack) Table(part *Part) (*Table, error) { return p.TableFrom(part, p.fetch) }
 
 // TableFrom is like Table, but reads the object with fetch.
@@ -119,7 +120,7 @@ func (p *Pack) TableFrom(part *Part, fetch Fetch) (*Table, error) {
 	return decodeTable(b, p.firstPoint, uint64(p.GroupSize/block.Size))
 }
 
-// Part returns the pack's part of a group, or nil if it has none.
+// Part returns the section of the pack that holds group g's changes, or nil if there is none.
 func (p *Pack) Part(g block.PGIndex) *Part {
 	i, found := slices.BinarySearchFunc(p.Parts, g, func(x Part, g block.PGIndex) int { return cmp.Compare(x.Group, g) })
 	if !found {

@@ -13,16 +13,16 @@ import (
 // Otherwise repeated attaching during an outage would use unbounded memory (K6).
 const maxTails = 3
 
-// tail buffers the writes to a volume that was closed before its upload session was ready, which
-// takes several requests. Without the buffer, a briefly attached volume would have to be reopened
-// to be backed up.
+// tail buffers the writes to a volume that was closed before its upload to the backup had started,
+// which takes several requests. Without the buffer, a briefly attached volume would have to be
+// reopened to be backed up.
 type tail struct {
 	cut    volume.Cut
 	at     time.Time
 	groups []groupTail
 }
 
-// groupTail is what one group has committed since it was opened.
+// groupTail holds one group's writes since it was opened, for upload after the volume closes.
 type groupTail struct {
 	index block.PGIndex
 	end   block.LSN // the end of the group's log when the volume was opened
@@ -71,8 +71,8 @@ func (t *tail) release() {
 	}
 }
 
-// replayTailLocked adds to the journal any writes that were buffered when the volume closed (see
-// tail), and takes the session's last restore point from them.
+// replayTailLocked queues for upload the writes that were buffered when the volume closed (see
+// tail), and takes the upload session's last restore point from them.
 func (s *session) replayTailLocked() {
 	t, j := s.mu.tail, s.mu.journal
 	if t == nil {

@@ -38,7 +38,7 @@ func (m *Machine) append(now Time, r *Record) {
 // lowers the limit when many groups hold records. It takes effect at the next step.
 func (m *Machine) SetRingLimit(n block.ByteCount) { m.ring.limit = n }
 
-// RingBytes returns the size of the records that the machine keeps in memory.
+// RingBytes returns the size of the group's recent log records that are kept in memory.
 func (m *Machine) RingBytes() block.ByteCount { return m.ring.bytes }
 
 func (m *Machine) notOpen() bool { return m.phase < Open }
@@ -84,7 +84,7 @@ func (q *ring) pop() *Record {
 	return r
 }
 
-// firstAfter returns the index of the first record above lsn, or len if there is none.
+// firstAfter returns the index of the first record above lsn, or q.len() if there is none.
 func (q *ring) firstAfter(lsn block.LSN) int {
 	n := q.len()
 	if n == 0 || q.at(n-1).LSN <= lsn {
@@ -111,8 +111,8 @@ func (q *ring) linksTo(scl, tail block.LSN) (int, bool) {
 // cannot make the ring exceed its limits. If it falls further behind, it fetches the records from a
 // segment (K6).
 
-// KeepForBackup makes the machine keep records that commit from now on until the backup has
-// consumed them. It returns the LSN after which they start, or 0 if the group is not open.
+// KeepForBackup keeps records that commit from now on in memory until the backup has consumed them.
+// It returns the LSN after which they start, or 0 if the group is not open.
 func (m *Machine) KeepForBackup() block.LSN {
 	if m.phase != Open {
 		return 0
@@ -121,7 +121,7 @@ func (m *Machine) KeepForBackup() block.LSN {
 	return m.committed
 }
 
-// EndBackup stops the machine from keeping records for a backup. It takes effect at the next step.
+// EndBackup stops keeping log records in memory for the backup, from the next Step on.
 func (m *Machine) EndBackup() { m.saved = noBackup }
 
 // BackupBehind reports whether a record was dropped from memory before the backup consumed it.
@@ -131,8 +131,9 @@ func (m *Machine) BackupBehind() bool { return m.evicted > m.saved }
 // the group. ok is false until the group is open.
 func (m *Machine) Recovered() (end block.LSN, ok bool) { return m.recoveryPoint, m.phase == Open }
 
-// ToSave returns the committed records in (after, upTo] for the backup. linked is false if they are
-// no longer in memory. They are valid until the next Step, and the caller must pass a Saved input.
+// ToSave returns the committed records in (after, upTo] for the backup, or false if they are no
+// longer in memory. They are valid until the next Step. The caller reports its progress with input
+// Saved.
 func (m *Machine) ToSave(after, upTo block.LSN) (records []*Record, linked bool) {
 	if mutant.On(mutant.RestorePointLate) {
 		upTo = m.committed

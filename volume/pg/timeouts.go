@@ -7,8 +7,8 @@ import (
 	"github.com/sextantdisk/sextant/wire"
 )
 
-// tick runs the time-driven work: the grace period of the fence, the end of a former writer's
-// lease, write timeouts, retries and pings.
+// tick runs the time-driven work: it stops waiting for slow members to answer the fence, notices
+// that a former writer's lease has expired, times out writes, and sends retries and pings.
 func (m *Machine) tick(now Time) {
 	m.tryRecover(now)
 	if m.phase == Open && m.leaseWaitUntil != 0 && m.formerLeasesExpired(now) {
@@ -50,8 +50,8 @@ func (m *Machine) tickMember(now Time, i quorum.Member) {
 	}
 }
 
-// failTimedOut fails the writes that have waited longer than the I/O timeout (B5). Issued records
-// stay in the ring and may still commit, like any unanswered write (B7).
+// failTimedOut fails the writes that have waited longer than the I/O timeout (B5). Those that have
+// an LSN stay in memory and may still commit, like any unanswered write (B7).
 func (m *Machine) failTimedOut() {
 	keep, hold := m.waiting[:0], m.writeTimeout()
 	for _, r := range m.waiting {
@@ -82,9 +82,9 @@ func (m *Machine) failTimedOut() {
 // waited returns how long r has waited for a write quorum, not counting time queued for bandwidth.
 func (m *Machine) waited(r *Record) Time { return m.clock.since(m.now, r.issued) }
 
-// checkStuck detects that the group cannot finish opening, because no streaming, undamaged member has
-// the records up to the LSN chosen in recovery. Choosing another LSN requires a higher epoch, because a
-// segment may already have our EPOCH_OPEN record.
+// checkStuck detects that the group cannot finish opening, because no connected, undamaged member
+// has the records up to the LSN that recovery chose as the end of the log. Choosing another LSN
+// requires a higher epoch, because a segment may already have logged this one (EPOCH_OPEN).
 func (m *Machine) checkStuck(now Time) {
 	if m.phase != Opening {
 		return
@@ -117,11 +117,11 @@ type timeoutClock struct {
 
 func (c *timeoutClock) read(now Time) Time { return now - c.paused }
 
-// since returns how long a record has waited for a quorum. issued is c.read as of its issue.
+// since returns how long a record has waited for a quorum, given c's reading when it was issued.
 func (c *timeoutClock) since(now, issued Time) Time { return c.read(now) - max(issued, c.from) }
 
-// noteProgress updates the clock that times out writes, and the history that detects late members.
-// awake is the time since which the gateway has been running without a pause.
+// noteProgress updates the clock that times out writes, and the recent commit LSNs by which late
+// members are detected. awake is the time since which the gateway process has run without a pause.
 func (m *Machine) noteProgress(now, awake Time) {
 	c := &m.clock
 	if m.cfg.Links != nil {

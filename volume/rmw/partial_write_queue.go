@@ -31,7 +31,7 @@ type Edits struct {
 // Busy reports whether a partial-block write is in progress.
 func (e *Edits) Busy() bool { return len(e.active) > 0 }
 
-// Len returns the number of active and queued items.
+// Len returns the number of active and queued writes.
 func (e *Edits) Len() int { return len(e.active) + len(e.queue) }
 
 // Overlaps reports whether a write to a range must wait, because the range overlaps a partial-block
@@ -52,7 +52,7 @@ func overlapsAny(items []*Item, first block.Index, n block.Count) bool {
 	return false
 }
 
-// Wait adds i, which overlaps another item, to the end of the queue.
+// Wait queues write i, which overlaps an earlier write and must wait for it.
 func (e *Edits) Wait(i *Item) { e.queue = append(e.queue, i) }
 
 // Start begins the partial-block write i, which must overlap no active or queued write.
@@ -75,16 +75,16 @@ func (e *Edits) Ready(to []*Item, tail, committed block.LSN) []*Item {
 	return to
 }
 
-// Done ends an edit after its record was issued or it failed. The caller then calls Next to find
-// the items that can proceed.
+// Done ends a partial-block write that has been issued to the log or has failed. The caller then
+// calls Next to find the writes that waited for it.
 func (e *Edits) Done(i *Item) {
 	if k := slices.Index(e.active, i); k >= 0 {
 		e.active = slices.Delete(e.active, k, k+1)
 	}
 }
 
-// Next removes and returns the first queued item that no longer has to wait, or nil if there is
-// none. The caller must start or issue the item before calling Next again.
+// Next removes and returns the first queued write that no longer overlaps an earlier one, or nil.
+// The caller must start or issue that write before calling Next again.
 func (e *Edits) Next() *Item {
 	for k, i := range e.queue {
 		if !overlapsAny(e.active, i.Block, i.Count) && !overlapsAny(e.queue[:k], i.Block, i.Count) {
@@ -100,9 +100,9 @@ func (e *Edits) Next() *Item {
 	return nil
 }
 
-// Expire removes the timed-out writes, which began at or before the given time, and appends them to
-// the slice to. They never reached the log (B5). A write whose block is being read is skipped,
-// because that read will complete or fail it.
+// Expire removes the writes that began at or before the given time, and appends them to the given
+// slice. They have timed out without reaching the log (B5). It skips a partial write whose block is
+// being read, because that read will complete or fail it.
 func (e *Edits) Expire(to []*Item, began time.Duration) []*Item {
 	old := func(i *Item) bool {
 		if i.reading || i.Began > began {
@@ -116,7 +116,7 @@ func (e *Edits) Expire(to []*Item, began time.Duration) []*Item {
 	return to
 }
 
-// Abandon removes and returns all items.
+// Abandon removes and returns all writes, active and queued.
 func (e *Edits) Abandon() []*Item {
 	all := slices.Concat(e.active, e.queue)
 	*e = Edits{}

@@ -11,7 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
-// Invoker makes one call at the metadata leader. *metadata.Client is one.
+// Invoker sends one RPC to the metadata leader. *metadata.Client implements it.
 type Invoker interface {
 	Invoke(ctx context.Context, method string, req, reply any) error
 }
@@ -19,7 +19,7 @@ type Invoker interface {
 // Client has no state of its own, and is safe for concurrent use.
 type Client struct{ leader Invoker }
 
-// New returns a client that calls through leader.
+// New returns a client that sends its RPCs to the metadata leader through the given Invoker.
 func New(leader Invoker) *Client { return &Client{leader: leader} }
 
 func (c *Client) get(ctx context.Context, req *pb.GetRequest) (*pb.GetReply, record.Cluster, error) {
@@ -39,7 +39,7 @@ func (c *Client) send(ctx context.Context, method string, g record.Generation, i
 	return reply, nil
 }
 
-// change commits an operation on one volume, and returns the record afterwards.
+// change commits an operation on one volume's backup, and returns the updated backup record.
 func (c *Client) change(ctx context.Context, g record.Generation, id block.VolumeID, op *pb.Op) (record.Record, error) {
 	return recordOf(c.send(ctx, pb.Backups_Change_FullMethodName, g, id, op))
 }
@@ -57,7 +57,7 @@ func (c *Client) Cluster(ctx context.Context) (record.Cluster, error) {
 	return cluster, err
 }
 
-// Record returns a volume's record, and the cluster's state at the same Raft index.
+// Record returns a volume's backup record, and the cluster's backup state at the same Raft index.
 func (c *Client) Record(ctx context.Context, id block.VolumeID) (record.Record, record.Cluster, error) {
 	reply, cluster, err := c.get(ctx, &pb.GetRequest{What: &pb.GetRequest_Volume{Volume: id[:]}})
 	if err != nil {
@@ -69,7 +69,7 @@ func (c *Client) Record(ctx context.Context, id block.VolumeID) (record.Record, 
 	return record.FromPB(reply.GetRecords()[0], cluster.Generation), cluster, nil
 }
 
-// Records returns all records by volume id, those of purged volumes included. It reads them in pages.
+// Records returns the backup records of all volumes, even permanently deleted ones, in id order.
 func (c *Client) Records(ctx context.Context) ([]record.Record, error) {
 	var all []record.Record
 	for after := (block.VolumeID{}); ; after = all[len(all)-1].Volume {
@@ -99,17 +99,17 @@ func (c *Client) Poll(ctx context.Context, p record.Poll) (record.PollReply, err
 // Package record has its own types for packs and restore points, so that the metadata service does
 // not depend on the pack format. The functions below convert between the two.
 
-// PackOf translates a pack's name for a record.
+// PackOf converts a pack's name to the form in which a backup record holds it.
 func PackOf(n pack.Name) record.Pack {
 	return record.Pack{Epoch: n.Epoch, Number: record.PackNumber(n.Number), Writer: record.Writer(n.Writer)}
 }
 
-// NameOf is the inverse of PackOf.
+// NameOf converts a pack's name from its form in a backup record to that of package pack.
 func NameOf(p record.Pack) pack.Name {
 	return pack.Name{Epoch: p.Epoch, Number: pack.Number(p.Number), Writer: pack.Writer(p.Writer)}
 }
 
-// PointOf returns the reference to a restore point.
+// PointOf converts restore point m to the form in which a backup record holds it.
 func PointOf(m pack.Moment) record.Point {
 	return record.Point{Number: m.Number, Time: m.Time.Round(0).UTC(), LSN: m.LSN}
 }

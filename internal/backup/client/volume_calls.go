@@ -14,11 +14,12 @@ import (
 // it looked at the store.
 
 // Begin starts a volume's upload session, before its first PUT, and fences the previous session
-// (K31). The result's Session.Epoch goes into the names of new packs and manifests. It is
-// b.Opening, or higher if that has been used. Store ownership must have been confirmed recently,
+// (K31). New packs and manifests are named with the result's Session.Epoch: the volume's epoch
+// (b.Opening), or a higher one if that was used. Store ownership must have been confirmed recently,
 // but the backup need not have been checked, and the volume may be closed already. Error kinds:
-// Stale (the head or the session has changed), Fenced (a gateway that opened the volume later has a
-// session), Behind, Held, Invalid (backup is off, or b.Follows may not be continued).
+// Stale (the last pack or the session has changed), Fenced (a gateway that opened the volume later
+// has a session), Behind, Held, Invalid (backup is off, or uploads may not continue from
+// b.Follows).
 func (c *Client) Begin(ctx context.Context, seen record.Record, b record.Begin) (record.Record, error) {
 	r, err := c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Begin{Begin: &pb.Begin{
 		Opening: uint32(b.Opening), Writer: uint64(b.Writer), Seen: seen.Head.Pack.PB(), Follows: b.Follows.PB(), Above: uint32(b.Above), ResetHistory: b.Reset,
@@ -30,10 +31,10 @@ func (c *Client) Begin(ctx context.Context, seen record.Record, b record.Begin) 
 	return r, err
 }
 
-// Commit commits an upload session's progress now, instead of at a later poll. A session calls it
-// before it answers a request for a restore point, after a repair, and when it has uploaded every
-// write (r.Final). Final is ignored if the volume has been reopened or its backup needs a repair;
-// the head is still committed. Error kind: Fenced, also if r.Generation is outdated.
+// Commit commits an upload session's progress now, instead of at the gateway's next poll of the
+// leader. A session calls it before it answers a request for a restore point, after a repair, and
+// when it has uploaded every write (r.Final). The leader ignores r.Final if the volume has been
+// reopened or its backup needs a repair. Error kind: Fenced, also if r.Generation is outdated.
 func (c *Client) Commit(ctx context.Context, r record.Report) (record.Record, error) {
 	return c.change(ctx, r.Generation, r.Volume, &pb.Op{Body: &pb.Op_Report{Report: r.PB()}})
 }
@@ -43,18 +44,19 @@ func (c *Client) Sync(ctx context.Context, id block.VolumeID) (record.Record, er
 	return c.change(ctx, 0, id, &pb.Op{Body: &pb.Op_Sync{Sync: &pb.Sync{}}})
 }
 
-// Advance commits end, the last pack of a volume's backup in the store, as the head (K32). It is
-// also used for a clone's first pack. It needs no ownership token or key, does not open the volume,
-// and does not disturb a running upload. Error kinds: Stale, Invalid (not record.Followable).
+// Advance commits a backup's last stored pack (the argument end) as its head (K32), also for a
+// clone's first pack. It needs no proof of store ownership and no key, does not open the volume,
+// and does not disturb a running upload. Error kinds: Stale, Invalid (the pack may not become the
+// head).
 func (c *Client) Advance(ctx context.Context, seen record.Record, end record.Head) (record.Record, error) {
 	return c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Advance{Advance: &pb.Advance{
 		Seen: seen.Head.Pack.PB(), Opened: uint32(seen.Opened), Head: end.PB(),
 	}}})
 }
 
-// ReportForeign reports a pack that seems to be another cluster's, and the leader classifies it
-// again. If it is record.Foreign, the volume's backup stops until this cluster claims the store. If
-// it is record.Disowned, the whole volume must be uploaded again.
+// ReportForeign reports a pack that seems to be another cluster's; the leader checks that again. If
+// an unknown writer stored it, the volume's backup stops until this cluster claims the store. If it
+// was stored before such a claim, the whole volume must be uploaded again.
 func (c *Client) ReportForeign(ctx context.Context, seen record.Record, p record.Pack) (record.Record, error) {
 	return c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Foreign{Foreign: &pb.Foreign{Pack: p.PB()}}})
 }
@@ -68,15 +70,16 @@ func (c *Client) Pin(ctx context.Context, id block.VolumeID, name string, p reco
 	return recordOf(c.send(ctx, pb.Backups_Administer_FullMethodName, 0, id, op))
 }
 
-// Unpin deletes a snapshot. Delete its object first. A name that does not exist is no error.
+// Unpin removes a snapshot from the volume's backup record, if it is there. The caller first
+// deletes the snapshot's object from the store.
 func (c *Client) Unpin(ctx context.Context, id block.VolumeID, name string) error {
 	_, err := c.send(ctx, pb.Backups_Administer_FullMethodName, 0, id, &pb.Op{Body: &pb.Op_Unpin{Unpin: &pb.Unpin{Name: name}}})
 	return err
 }
 
 // Acquire takes the right to compact the backup of a volume that no gateway serves. It needs no
-// key, and does not open the volume. The result's Epoch goes into the names of new objects. An
-// upload session gets this right from Begin instead. Error kinds: Held, Behind, Fenced.
+// encryption key, and does not open the volume. New objects are named with the result's Epoch. A
+// gateway that is uploading gets this right from Begin instead. Error kinds: Held, Behind, Fenced.
 func (c *Client) Acquire(ctx context.Context, g record.Generation, id block.VolumeID, compactor record.Writer) (record.Record, error) {
 	r, err := c.change(ctx, g, id, &pb.Op{Body: &pb.Op_Acquire{Acquire: &pb.Acquire{Compactor: uint64(compactor)}}})
 	if err == nil && r.Compactor != compactor {
@@ -85,9 +88,9 @@ func (c *Client) Acquire(ctx context.Context, g record.Generation, id block.Volu
 	return r, err
 }
 
-// RaiseFloor commits that restore points up to upTo may be dropped, unless a snapshot or clone pins
-// them (K37). The caller must keep the result's Pinned points, compact no further than its Head,
-// and measure ages against the cluster's Date.
+// RaiseFloor commits that restore points numbered up to upTo may be dropped, unless a snapshot or
+// clone needs them (K37). The caller must keep the points that the returned record pins, compact no
+// pack beyond its Head, and measure ages against the returned cluster's Date, not its own clock.
 //
 // With upTo 0 it commits nothing, and only confirms that the compactor with this epoch may now
 // write a manifest or delete replaced objects.
@@ -102,8 +105,8 @@ func (c *Client) RaiseFloor(ctx context.Context, g record.Generation, id block.V
 	return r, record.ClusterFromPB(reply.GetCluster()), err
 }
 
-// Compacted reports that compaction has nothing left to do. seen is the record that the compaction
-// was based on. Error kind: Fenced.
+// Compacted reports that a volume's backup needs no more compaction for now. The argument seen is
+// the backup record that the compaction was based on. Error kind: Fenced.
 func (c *Client) Compacted(ctx context.Context, seen record.Record, done record.Compacted) error {
 	_, err := c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Compacted{Compacted: &pb.Compacted{
 		Epoch: uint32(done.Epoch), Next: record.TimePB(done.Next), Oldest: uint32(done.Oldest), OriginFree: done.OriginFree,
@@ -126,17 +129,17 @@ func (c *Client) BeginDelete(ctx context.Context, g record.Generation, id block.
 	return recordOf(c.send(ctx, method, g, id, &pb.Op{Body: &pb.Op_BeginDelete{BeginDelete: &pb.BeginDelete{Deletion: uint32(why)}}}))
 }
 
-// EndDelete reports that all objects are gone. It drops the record, or empties it if the volume
-// still exists, and unpins the restore points of other volumes that only this backup needed.
+// EndDelete reports that all objects of a backup are deleted. The leader drops the backup record,
+// or empties it if the volume exists, and unpins other volumes' restore points that only it needed.
 func (c *Client) EndDelete(ctx context.Context, deleting record.Record) error {
 	_, err := c.change(ctx, deleting.Generation, deleting.Volume, &pb.Op{Body: &pb.Op_EndDelete{EndDelete: &pb.EndDelete{Epoch: uint32(deleting.Epoch)}}})
 	return err
 }
 
 // Checked reports the result of checking a volume's backup (K38). Report damage and other clusters'
-// packs first. found.End, the last pack in the store, becomes the head if it is record.Followable.
-// At a generation's first check, with no upload running, it does so even if that moves the head
-// back, and the volume then needs an upload. Error kind: Stale.
+// packs first. The last stored pack, found.End, becomes the backup's head if it may continue the
+// history. At the first check since the store changed or was claimed, with no upload running, it
+// does so even if that moves the head back, and the volume then needs an upload. Error kind: Stale.
 func (c *Client) Checked(ctx context.Context, seen record.Record, found record.Check) (record.Record, error) {
 	return c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Check{Check: &pb.Check{
 		Seen: seen.Head.Pack.PB(), Revision: uint64(seen.Revision), End: found.End.PB(), Epoch: uint32(found.Epoch), Highest: uint64(found.Highest),
@@ -147,8 +150,8 @@ func (c *Client) Checked(ctx context.Context, seen record.Record, found record.C
 	}}})
 }
 
-// RequestCheck makes a check due at once, because an object seems to be missing. The cluster is not
-// healthy until the check has decided.
+// RequestCheck asks for an immediate check of a volume's backup, because an object seems to be
+// missing. The cluster is reported as unhealthy until the check is done.
 func (c *Client) RequestCheck(ctx context.Context, id block.VolumeID) error {
 	_, err := c.change(ctx, 0, id, &pb.Op{Body: &pb.Op_RequestCheck{RequestCheck: &pb.RequestCheck{}}})
 	return err
@@ -162,8 +165,9 @@ func (c *Client) ReportDamage(ctx context.Context, g record.Generation, id block
 	return c.change(ctx, g, id, &pb.Op{Body: &pb.Op_Damage{Damage: d.PB()}})
 }
 
-// MoveOrigin makes a restored volume read its origin (the restore point that it was made from) from
-// the present store, in which the caller has verified that point. The volume's version rises.
+// MoveOrigin points a restored volume at the store with the given address for the data that it has
+// not copied yet. The caller has verified the source restore point there. The volume's version
+// rises.
 func (c *Client) MoveOrigin(ctx context.Context, g record.Generation, id block.VolumeID, address string) error {
 	_, err := c.change(ctx, g, id, &pb.Op{Body: &pb.Op_MoveOrigin{MoveOrigin: &pb.MoveOrigin{Address: address}}})
 	return err

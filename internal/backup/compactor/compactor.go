@@ -24,16 +24,18 @@ type Config struct {
 	Epoch  block.VolumeEpoch
 	// Writer goes into object names, so it must be unique among Compactors with the same epoch.
 	Writer pack.Writer
-	// Next chooses what to compact, based on the sizes of the runs and log packs.
+	// Next chooses what to compact, given the merged packs (runs) and the sizes of the unmerged ones.
 	Next func(runs []pack.Merged, log []block.ByteCount) retention.Plan
 	// Every is the longest interval between two scans of the backup for expired data.
 	Every time.Duration
-	// Bulk is the gateway's budget for bulk reads. If it is nil, the Compactor has its own.
+	// Bulk limits the gateway's background reads of the store. If nil, the Compactor has its own
+	// limit.
 	Bulk *packread.Reader
 	// Damaged, if set, is called for each damaged object that a compaction meets.
 	Damaged func(view.Fault)
 
-	// Authority supplies the retention, pins and fencing. If it is nil, the fields below do.
+	// Authority tells the compactor what to keep, and whether it is fenced. If it is nil, as in a
+	// cluster without backup records, the fields below are used.
 	Authority expiry.Authority
 
 	Policy func() retention.Policy
@@ -41,9 +43,9 @@ type Config struct {
 	// Stays is how long a replaced object is kept, so that restores reading it can finish (K12).
 	Stays time.Duration
 	// Named returns the restore points that snapshots or clones need. It also forbids new snapshots
-	// and clones of points older than before (K10).
+	// and clones of restore points older than the given time (K10).
 	Named func(ctx context.Context, before time.Time) ([]pack.MomentNumber, error)
-	// Looked is called after all runs were examined for expired data. oldest has the number, time
+	// Looked is called after a full scan of the backup for expired data. oldest has the number, time
 	// and epoch of the oldest restore point. whole is set if the backup is self-contained: no point
 	// still depends on the restore point that the volume was cloned or restored from.
 	Looked func(ctx context.Context, oldest pack.Moment, whole bool) error
@@ -63,12 +65,12 @@ type Compactor struct {
 	packs, manifests pack.Number
 	examined         time.Time // the date of the last complete examination
 	result           expiry.Result
-	// cutOff holds the objects that snapshots or clones need but that are no longer in the history
-	// (K32). Only another writer can cause that, so it is filled once per expiry scan, and nil before.
+	// cutOff holds objects that snapshots or clones need, although the backup's current history has
+	// bypassed them (K32). Only another writer causes that, so it is loaded once per expiry scan.
 	cutOff map[objstore.Key]bool
 }
 
-// New returns a Compactor. It makes no request yet.
+// New returns a Compactor. It does not contact the store or the cluster.
 func New(cfg Config) *Compactor {
 	c := &Compactor{cfg: cfg, authority: cfg.Authority, reader: pack.NewReader(), scope: cfg.Bulk.Scope()}
 	if c.authority == nil {
@@ -77,33 +79,34 @@ func New(cfg Config) *Compactor {
 	return c
 }
 
-// Result describes the backup after the last successful Step. It is for use within this module.
+// Result describes the backup after the last successful Step.
 func (c *Compactor) Result() expiry.Result { return c.result }
 
-// Examine makes the next steps look for expired data, however recently that was done.
+// Examine makes the next calls of Step scan the backup for expired data, even if no scan is due.
 func (c *Compactor) Examine() { c.examined = time.Time{} }
 
 type step struct {
 	*Compactor
 	terms expiry.Terms
 	state view.State
-	// log is the uncompacted packs that are certain to stay in the backup if another gateway takes
-	// over. The last one is never compacted, because the next upload continues from it.
+	// log lists the uncompacted packs that the cluster has committed, which survive a change of
+	// gateway. The last one is never compacted, because the next upload continues from it.
 	log []view.Listed
 	// m is the manifest being edited. It is written to the store if changed is set.
 	m       *pack.Manifest
 	changed bool
-	// expiring is set during a rewrite whose only purpose is to drop restore points.
+	// expiring is set during a compaction whose only purpose is to drop expired restore points.
 	expiring bool
-	// pins are the restore points that snapshots or clones need, and stored are those of the snapshots
-	// in the store. Both are loaded on demand.
+	// pins holds the restore points that snapshots or clones need. The field stored lists those that
+	// snapshot objects in the backup store refer to. Both are loaded on demand.
 	pins   map[pack.MomentNumber]bool
 	stored []pack.MomentNumber
 }
 
-// Step deletes what is due, and does the most urgent compaction. It reports whether there may be more
-// to do. Error kinds: those of the store and the cluster; Fenced: another compactor has taken over;
-// Corrupt or NotFound: a table or a whole object is unreadable, and the history needs a reset.
+// Step deletes the replaced objects that are due, and does the most urgent compaction. It reports
+// whether there may be more to do. Error kinds: those of the store and the cluster; Fenced: another
+// compactor has taken over; Corrupt or NotFound: an object or its block table is unreadable, so the
+// volume must be uploaded again in full.
 func (c *Compactor) Step(ctx context.Context) (more bool, err error) {
 	defer func() {
 		if c.scope.Release(); !more {
@@ -159,8 +162,8 @@ func (c *Compactor) clone(m *pack.Manifest) *pack.Manifest {
 	return &next
 }
 
-// findHead sets s.log, and reports whether the history contains the head, the last pack that the
-// cluster has committed as stored (K32).
+// findHead reports whether the store has the head, the last pack that the cluster has committed
+// (K32). It sets s.log to the uncompacted packs up to that one.
 func (s *step) findHead() bool {
 	head, base := s.terms.Head, s.m.Log
 	if s.log = s.state.Log; !s.terms.Recorded {
@@ -171,7 +174,7 @@ func (s *step) findHead() bool {
 	if head == (pack.Name{}) {
 		return len(s.m.Runs) == 0
 	}
-	// The head may also be in the compacted data, if a gateway of an older release compacted it.
+	// The last committed pack may have been merged already, by a gateway of an older release.
 	return i >= 0 || head.Epoch < base.Epoch || head.Epoch == base.Epoch && head.Writer == base.Writer && head.Number <= base.Number
 }
 
@@ -216,7 +219,7 @@ func (s *step) finish(ctx context.Context) error {
 	return nil
 }
 
-// report passes faults to the caller and the cluster.
+// report reports damaged or missing objects to Config.Damaged and to the metadata service.
 func (c *Compactor) report(ctx context.Context, faults ...view.Fault) error {
 	if len(faults) == 0 {
 		return nil
@@ -235,7 +238,7 @@ type faultError struct{ view.Fault }
 func (e *faultError) Error() string { return e.Err.Error() }
 func (e *faultError) Unwrap() error { return e.Err }
 
-// asFault attributes an error to an object, if it is damaged or missing.
+// asFault wraps err with the key of object o, if err means that o is damaged or missing.
 func asFault(o packread.Object, err error) error {
 	if view.Unreadable(err) {
 		return &faultError{view.Fault{Key: o.Key(), Err: err}}
@@ -243,7 +246,7 @@ func asFault(o packread.Object, err error) error {
 	return err
 }
 
-// reportError reports the object that err blames, if any, and returns err.
+// reportError reports the damaged or missing object that caused err, if any, and returns err.
 func (c *Compactor) reportError(ctx context.Context, err error) error {
 	if f, ok := errors.AsType[*faultError](err); ok {
 		return errors.Join(err, c.report(ctx, f.Fault))

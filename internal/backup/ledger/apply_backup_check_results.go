@@ -24,8 +24,9 @@ func (l *Ledger) found(volumes []block.VolumeID, more bool) {
 	}
 }
 
-// checked applies the result of a check (K38). The first check of a generation adopts the backup: after
-// an upgrade, a claim or a change of store, the record accepts what the store has.
+// checked applies the result of comparing a stored backup with its record (K38). At the first check
+// after an upgrade, or after the cluster changed or took over a store, the record accepts what is
+// stored.
 func (l *Ledger) checked(e *entry, c *pb.Check) error {
 	end, epoch := record.HeadFromPB(c.GetEnd()), block.VolumeEpoch(c.GetEpoch())
 	if max(epoch, end.Pack.Epoch) > block.MaxVolumeEpoch {
@@ -153,7 +154,8 @@ func (l *Ledger) dateUnknown(e *entry, name string) {
 	}
 }
 
-// checkFindings records what a backup check has found: lost snapshots, and damage that is gone.
+// checkFindings records which snapshots a backup check found lost, and which damaged objects are
+// gone.
 func (l *Ledger) checkFindings(e *entry, c *pb.Check) {
 	lost := make(map[block.MomentNumber]bool)
 	for _, n := range c.GetLost() {
@@ -174,8 +176,8 @@ func (l *Ledger) checkFindings(e *entry, c *pb.Check) {
 	}
 }
 
-// damage records a fault (K39). Reporting a known one again changes nothing, so a damaged object
-// that old restore points still need is repaired only once.
+// damage records that a part of a backup is damaged (K39). A repeated report changes nothing, so a
+// damaged object that old restore points still need is repaired only once.
 func (l *Ledger) damage(e *entry, d record.Damage) {
 	d.Extents, d.Repaired = record.MergeExtents(d.Extents), false
 	all := slices.Clone(e.Damage)
@@ -205,7 +207,8 @@ func (l *Ledger) damage(e *entry, d record.Damage) {
 	e.Unproven = false
 }
 
-// union returns the extents to upload to repair both a and b, or nil if a full upload is needed.
+// union returns the extents to upload again to repair both damage reports, or nil for a full
+// upload.
 func union(a, b record.Damage) []record.Extent {
 	if len(a.Extents) == 0 || len(b.Extents) == 0 {
 		return nil

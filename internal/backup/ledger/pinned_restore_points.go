@@ -52,7 +52,8 @@ func (l *Ledger) mayPin(e *entry, p record.Point, exact bool) error {
 	return nil
 }
 
-// Pin creates a snapshot. Error kinds: Invalid, NotFound, Exists, Behind, NoSpace.
+// Pin creates a named snapshot of restore point p. Error kinds: Invalid, NotFound, Exists, Behind,
+// NoSpace.
 func (l *Ledger) Pin(id block.VolumeID, name string, p record.Point, exact bool) error {
 	e, err := l.find(id)
 	if err != nil {
@@ -82,7 +83,7 @@ func (l *Ledger) Pin(id block.VolumeID, name string, p record.Point, exact bool)
 	return nil
 }
 
-// Unpin deletes a snapshot, if it exists. Error kind: NotFound, for the volume.
+// Unpin deletes a snapshot, if it exists. Error kind: NotFound if the volume is unknown.
 func (l *Ledger) Unpin(id block.VolumeID, name string) error {
 	e, err := l.find(id)
 	if err != nil {
@@ -118,8 +119,8 @@ func (l *Ledger) MayClone(o *metadata.Origin) error {
 	return l.mayPin(l.entries[o.Volume], originOf(o).Point, o.LSN != 0)
 }
 
-// addOrigin pins restore point o on behalf of e. A point in another cluster's backup needs no pin,
-// because nothing expires there.
+// addOrigin keeps restore point o, from which e's volume was cloned or restored, from expiring. A
+// point in another cluster's backup is skipped, because this cluster expires nothing there.
 func (l *Ledger) addOrigin(e *entry, o record.Origin) {
 	same := func(x record.Origin) bool { return x.Volume == o.Volume && x.Point.Number == o.Point.Number }
 	if o.Cluster != l.cluster || o.Volume == e.Volume || o.Point.Number == 0 || len(e.Origins) >= record.MaxOrigins || slices.ContainsFunc(e.Origins, same) {
@@ -169,8 +170,8 @@ func (l *Ledger) releaseOrigins(e *entry, which func(record.Origin) bool) {
 }
 
 // backupNeedsNoOrigin is called once e's backup no longer depends on the restore points that the
-// volume was made from. It unpins them, unless the volume itself still reads from its origin (K37).
-// It reports whether the volume's Origin is to be cleared.
+// volume was cloned or restored from. It lets them expire, unless the volume still has data to copy
+// from them (K37). It reports whether the caller must clear the volume's Origin.
 func (l *Ledger) backupNeedsNoOrigin(e *entry) (endOrigin bool) {
 	if e.needsOrigin() && !mutant.On(mutant.UnpinWhileLazy) {
 		return false
@@ -179,8 +180,8 @@ func (l *Ledger) backupNeedsNoOrigin(e *entry) (endOrigin bool) {
 	return e.State != record.Purged && e.volume.Origin != nil && !e.needsOrigin()
 }
 
-// DropOrigin unpins a clone's source when an older release has deleted the clone's backup. Error
-// kind: Held.
+// DropOrigin lets the restore point that a clone was made from expire. Older releases call it after
+// deleting the clone's backup. Error kind: Held if the clone still reads from that point.
 func (l *Ledger) DropOrigin(source, clone block.VolumeID) error {
 	e := l.entries[clone]
 	switch {
@@ -194,9 +195,9 @@ func (l *Ledger) DropOrigin(source, clone block.VolumeID) error {
 	return nil
 }
 
-// Forget is an older gateway's form of RaiseFloor: it records that unpinned restore points before a
-// time may be dropped. Error kinds: NotFound, Fenced; Held or Behind if the cluster does not own
-// the store.
+// Forget records that restore points before the given time may be dropped, unless a snapshot or
+// clone needs them. Only gateways of older releases call it. Error kinds: NotFound, Fenced; Held or
+// Behind if the cluster does not own the store.
 func (l *Ledger) Forget(id block.VolumeID, epoch block.VolumeEpoch, before time.Time) error {
 	if err := l.MayForget(id, epoch); err != nil {
 		return err

@@ -8,8 +8,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/mutant"
 )
 
-// fence revokes the current session's right to report, and the current compactor's right to
-// compact.
+// fence revokes the rights of the volume's current upload session and compactor.
 func (e *entry) fence() { e.Fenced, e.Compactor = e.Session != (record.Session{}), 0 }
 
 func (e *entry) running() bool { return e.Session != (record.Session{}) && !e.Fenced }
@@ -20,8 +19,8 @@ func (l *Ledger) judgePack(e *entry, p record.Pack) record.Verdict {
 	return r.Judge(p)
 }
 
-// freshEpoch returns an unused epoch that is no lower than least, and higher than above. Error
-// kind: NoSpace.
+// freshEpoch returns an epoch that this backup has not used, such that epoch >= least and epoch >
+// above. Error kind: NoSpace.
 func (e *entry) freshEpoch(least, above block.VolumeEpoch) (block.VolumeEpoch, error) {
 	if least > max(e.Epoch, above) {
 		return least, nil
@@ -33,7 +32,7 @@ func (e *entry) freshEpoch(least, above block.VolumeEpoch) (block.VolumeEpoch, e
 	return used + 1, nil
 }
 
-// begin starts a session (K31).
+// begin starts a gateway's upload session for a volume, and fences the previous one (K31).
 func (l *Ledger) begin(e *entry, seen record.Pack, seenWriter record.Writer, b record.Begin) error {
 	if b.Writer != 0 && e.Session.Writer == b.Writer { // the same request again
 		return nil
@@ -111,15 +110,16 @@ func (l *Ledger) raiseHead(e *entry, h record.Head) {
 	l.setHead(e, h)
 }
 
-// adoptHead makes h the backup's head even if h is older, after a change of store or for a reset.
+// adoptHead makes h the backup's last committed pack even if it is older, as after a change of
+// store.
 func (l *Ledger) adoptHead(e *entry, h record.Head) {
 	none := h.Pack == (record.Pack{})
 	if !none && h.Pack.Compare(e.Head.Pack) >= 0 {
 		l.raiseHead(e, h)
 		return
 	}
-	// e.Writers no longer lists the uploads between the old and the new head. Raise e.Legacy, so that
-	// their packs are not mistaken for another cluster's.
+	// The head moves back, and e.Writers does not list who wrote the packs beyond it. Raise e.Legacy,
+	// the last epoch with unlisted writers, so that those packs are not taken for another cluster's.
 	e.Legacy = max(e.Legacy, e.Head.Pack.Epoch)
 	e.Floor = min(e.Floor, h.Point.Number)
 	if e.hasData() {
@@ -146,7 +146,8 @@ func (l *Ledger) setHead(e *entry, h record.Head) {
 	}
 }
 
-// accepts validates a progress report, and returns its backup record. Error kinds: Fenced, Invalid.
+// accepts validates an upload's progress report, and returns the volume's backup record. Error
+// kinds: Fenced, Invalid.
 func (l *Ledger) accepts(r record.Report) (*entry, error) {
 	e := l.entries[r.Volume]
 	switch {
@@ -158,7 +159,7 @@ func (l *Ledger) accepts(r record.Report) (*entry, error) {
 	return e, nil
 }
 
-// report commits a session's progress (K31, K33).
+// report applies a gateway's report of how far it has uploaded a volume (K31, K33).
 func (l *Ledger) report(r record.Report) error {
 	e, err := l.accepts(r)
 	if err != nil {
@@ -194,14 +195,14 @@ func (l *Ledger) advance(e *entry, seen record.Pack, opened block.VolumeEpoch, h
 	return nil
 }
 
-// legacyMayCutOff reports whether an older gateway that still serves the volume may leave p out of
-// the history, because p was written before it opened the volume. Such a gateway does not commit
-// which pack it continues from, and may not have seen p (K9).
+// legacyMayCutOff reports whether pack p may still drop out of the backup, because a gateway of an
+// older release opened the volume after p was written. Such a gateway may not have seen p, and does
+// not tell the cluster which pack its uploads continue from (K9).
 func (e *entry) legacyMayCutOff(p record.Pack) bool {
 	return e.State == record.Live && writable(e.volume) && e.Opened <= e.Legacy && p.Epoch < e.Opened && e.SessionOpening < e.Opened
 }
 
-// foreign handles a report that pack p was written by another cluster (K31).
+// foreign handles a gateway's report that another cluster wrote pack p into this backup (K31).
 func (l *Ledger) foreign(e *entry, p record.Pack) {
 	switch l.judgePack(e, p) {
 	case record.Foreign:

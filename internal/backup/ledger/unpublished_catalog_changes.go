@@ -14,11 +14,11 @@ import (
 const (
 	// replyBytes bounds the total size of the backup records in one RPC reply.
 	replyBytes = 4 << 20
-	// changedPerReply bounds the volumes that are published before the progress is committed.
+	// changedPerReply limits the volumes in one reply that lists metadata to write to the store.
 	changedPerReply = 256
 )
 
-// catalog tracks which changes to the cluster have been published to the store (K34).
+// catalog tracks which metadata changes have been written to the backup store's catalog (K34).
 type catalog struct {
 	revision    record.Revision // of the last change
 	urgent      record.Revision // of the last change other than a head's advance
@@ -38,7 +38,8 @@ func (l *Ledger) changeCatalog() {
 	l.urgent = l.revision
 }
 
-// change records a change that must soon be published in the volume's record in the store.
+// change notes that the volume's metadata has changed, and must soon be written to the backup
+// store.
 func (l *Ledger) change(e *entry) {
 	l.changeCatalog()
 	l.stamp(e)
@@ -51,15 +52,15 @@ func (l *Ledger) stamp(e *entry) {
 	e.Revision = l.revision
 }
 
-// unpublished reports whether the store lacks a change to the volume. A volume with backup off is
-// published too if the store may hold an earlier backup of it, because restoring that backup needs
-// the current access list and keys.
+// unpublished reports whether the backup store lacks a change to the volume's metadata. That counts
+// even if the volume's backup is off, as long as the store may hold an earlier backup of it,
+// because restoring that backup needs the current access list and keys.
 func (e *entry) unpublished() bool {
 	return e.Revision > e.Published && (!e.excluded() || e.Published > 0 || e.Head != (record.Head{}))
 }
 
-// finishPublication is called once e's changes are in the store. It frees a purged volume's
-// metadata.
+// finishPublication is called once the metadata changes of e's volume are in the backup store. If
+// the volume was permanently deleted, its metadata was kept only for that, and is freed.
 func (e *entry) finishPublication() {
 	e.ChangedAt = time.Time{}
 	if e.State == record.Purged {
@@ -83,7 +84,7 @@ func (l *Ledger) markPublished(p *pb.Published) {
 	}
 }
 
-// Publication fills a reply with the metadata that must be written to the store.
+// Publication fills reply with the volume metadata that a gateway must write to the backup store.
 func (l *Ledger) Publication(reply *pb.GetReply) {
 	size := 0
 	for _, id := range l.unpublished.sorted() {
@@ -107,7 +108,7 @@ func (l *Ledger) Publication(reply *pb.GetReply) {
 	}
 }
 
-// Page fills a reply with the records that follow an id.
+// Page fills reply with one page of backup records, starting after the given volume id.
 func (l *Ledger) Page(after block.VolumeID, reply *pb.GetReply) {
 	size := 0
 	for _, id := range l.IDs(after) {

@@ -12,17 +12,18 @@ import (
 )
 
 const (
-	// Requests is the number of bulk requests that a Reader has in progress at most.
+	// Requests limits a Reader's concurrent background requests to the backup store.
 	Requests = 16
-	// Memory bounds the data that a Reader holds: its cache, and one span per request.
+	// Memory bounds the data that a Reader holds: its cache, and the replies to requests in progress.
 	Memory = 256 * block.MiB
 
 	spanBytes = 2 * block.MiB
-	// pageBytes is the read-ahead unit. The cache fits one page for each of a compaction's 256 inputs.
+	// pageBytes is the read-ahead unit. The cache fits one for each of the 256 packs that a compaction
+	// may merge.
 	pageBytes = 512 * block.KiB
 )
 
-// Reader is a budget of requests and memory. A gateway has one.
+// Reader limits the requests and memory of background reads from the store. A gateway has one.
 type Reader struct {
 	slots chan struct{}
 	cache cache
@@ -40,7 +41,7 @@ func NewReader() *Reader {
 // that reads from the backup.
 type Scope struct{ r *Reader }
 
-// Scope returns a new scope. If r is nil, the scope has a budget of its own.
+// Scope returns a new share of r's cache for one user. If r is nil, it creates a Reader first.
 func (r *Reader) Scope() *Scope {
 	if r == nil {
 		r = NewReader()
@@ -48,7 +49,7 @@ func (r *Reader) Scope() *Scope {
 	return &Scope{r}
 }
 
-// Release drops what the scope has cached. The scope remains usable.
+// Release drops the data that was cached through s. s remains usable.
 func (s *Scope) Release() { s.r.cache.dropScope(s) }
 
 // Object is a pack's object in a store.
@@ -64,7 +65,7 @@ func (s *Scope) Object(store objstore.Store, key objstore.Key, size block.ByteCo
 	return Object{s, store, key, size}
 }
 
-// Key returns the object's key.
+// Key returns the object's key in the store.
 func (o Object) Key() objstore.Key { return o.key }
 
 // Release drops what is cached of the object.
@@ -74,13 +75,13 @@ func (o Object) cache() *cache { return &o.scope.r.cache }
 func (o Object) id() object    { return object{o.scope, o.key} }
 func (o Object) small() bool   { return o.size <= pageBytes }
 
-// paged reports whether p should be read in pages of pageBytes, because one page is likely to serve
-// several groups.
+// paged reports whether to read pack p ahead, in units of pageBytes. That pays if p has so little
+// data per protection group that one unit serves several groups.
 func (o Object) paged(p *pack.Pack) bool {
 	return o.small() || o.size <= block.ByteCount(len(p.Parts))*(pageBytes/2)
 }
 
-// withSlot runs f as one of the Reader's bulk requests. f must not call withSlot.
+// withSlot runs f once the Reader's limit on concurrent requests allows. f must not call withSlot.
 func (o Object) withSlot(ctx context.Context, f func() error) error {
 	select {
 	case o.scope.r.slots <- struct{}{}:
@@ -98,7 +99,7 @@ func (o Object) check(x extent) error {
 	return nil
 }
 
-// cached reads exactly one extent through the cache.
+// cached reads byte range x through the cache, without read-ahead.
 func (o Object) cached(ctx context.Context, x extent) ([]byte, error) {
 	return o.cache().get(ctx, o.id(), x, func() ([]byte, error) { return o.store.Get(ctx, o.key, x.offset, x.length) })
 }
@@ -139,7 +140,7 @@ func (o Object) fetch(ctx context.Context, paged bool) pack.Fetch {
 	}
 }
 
-// Opener returns the function with which to open a pack that is about to be read in bulk.
+// Opener returns a function that fetches a pack's metadata. It caches a small pack whole.
 func (o Object) Opener(ctx context.Context) pack.Fetch { return o.fetch(ctx, o.small()) }
 
 // Table reads the block table of one group in a pack, with read-ahead. It returns nil if none
@@ -192,7 +193,7 @@ func Read(ctx context.Context, jobs []Job) error {
 	return tasks.Wait()
 }
 
-// read reads one span. Damaged blocks are fetched a second time before they are reported.
+// read fetches one byte range of the pack. It fetches damaged blocks again before reporting them.
 func (j *Job) read(ctx context.Context, s pack.Span, turn chan struct{}) error {
 	report := j.Damaged
 	if report == nil {
@@ -236,8 +237,8 @@ func (j *Job) attempt(ctx context.Context, s pack.Span, paged bool, turn chan st
 	return nil
 }
 
-// Cached returns a range if it is in the cache, by itself or as part of a whole small pack. It
-// never waits.
+// Cached returns a byte range of the object if it is in the cache, by itself or as part of a whole
+// small pack. It never waits.
 func (o Object) Cached(offset, length block.ByteCount) ([]byte, bool) {
 	x := extent{offset, length}
 	if o.check(x) != nil {
@@ -259,8 +260,8 @@ func (o Object) Cached(offset, length block.ByteCount) ([]byte, bool) {
 	return nil, false
 }
 
-// Direct returns a function that reads for a waiting client. It uses the cache, adds nothing to it,
-// and never waits behind bulk requests.
+// Direct returns a function that reads the object for a waiting client. It uses the cache, adds
+// nothing to it, and never queues behind background reads.
 func (o Object) Direct(ctx context.Context) pack.Fetch {
 	return func(offset, length block.ByteCount) ([]byte, error) {
 		if b, ok := o.Cached(offset, length); ok {
@@ -270,8 +271,8 @@ func (o Object) Direct(ctx context.Context) pack.Fetch {
 	}
 }
 
-// Urgent reads a chunk for a waiting client, and caches it. It never waits behind bulk requests: an
-// extent enters the cache only when its request starts.
+// Urgent reads a chunk of a pack for a waiting client, and caches it. It never waits for a queued
+// background read of that chunk, because reads are shared only once their request has started.
 func (o Object) Urgent(ctx context.Context, chunk pack.Span) ([]byte, error) {
 	if b, ok := o.Cached(chunk.Offset, chunk.Length); ok {
 		return b, nil
@@ -283,9 +284,9 @@ func (o Object) Urgent(ctx context.Context, chunk pack.Span) ([]byte, error) {
 	return o.cached(ctx, x)
 }
 
-// Fill reads a chunk for the background copy of a restored volume. live is how many of the chunk's
-// blocks the volume needs; the chunk is evicted once Fill has been asked for that many. Sequential
-// data thus leaves the cache at once, and does not evict chunks with scattered blocks.
+// Fill reads a chunk of a pack for the background copy of a restored volume. The chunk stays cached
+// until calls have asked for as many of its blocks as the volume needs (the argument live).
+// Sequential data thus leaves the cache at once, and does not evict chunks with scattered blocks.
 func (o Object) Fill(ctx context.Context, chunk pack.Span, live block.Count) (b []byte, err error) {
 	x := extent{chunk.Offset, chunk.Length}
 	b, ok := o.Cached(x.offset, x.length)

@@ -24,7 +24,8 @@ type storedCatalog struct {
 	damage error
 }
 
-// storedVolume is what the catalog and a volume's record say about it.
+// storedVolume describes a volume from the backup store's catalog and the volume's own record
+// there.
 type storedVolume struct {
 	catalog.Volume
 	recordErr error
@@ -103,8 +104,8 @@ func (c *Client) nameFromStore(ctx context.Context, all []Backup) error {
 	})
 }
 
-// inCatalog finds the volume that has a name now, by reading only catalogs. found is false unless
-// the catalogs alone identify that volume.
+// inCatalog looks a volume up by its current name, reading only the catalog (the list of volumes)
+// in the backup store. found is false unless the catalog alone identifies that volume.
 func (c *Client) inCatalog(ctx context.Context, name string) (b Backup, found bool, err error) {
 	clusters, err := c.clusters(ctx)
 	if err != nil || len(clusters) != 1 {
@@ -125,8 +126,8 @@ func (c *Client) inCatalog(ctx context.Context, name string) (b Backup, found bo
 	return Backup{At: at, Name: name, Deleted: c.Meta != nil, current: true}, true, nil
 }
 
-// withoutSuperseded filters backups of one name. If a cluster has a volume that has the name now,
-// it drops that cluster's earlier volumes of the name.
+// withoutSuperseded filters the backups of volumes that have had the same name. For each cluster in
+// which a volume still has that name, it keeps only that volume's backup.
 func withoutSuperseded(named []Summary) []Summary {
 	inUse := map[block.ClusterID]bool{}
 	for _, s := range named {
@@ -135,9 +136,9 @@ func withoutSuperseded(named []Summary) []Summary {
 	return slices.DeleteFunc(named, func(s Summary) bool { return inUse[s.At.Cluster] && !s.current })
 }
 
-// lacksCatalogHead describes the loss if the history lacks the newest restore point that the
-// catalog lists: either the last packs are gone, or a copy of the cluster has written other ones
-// (K30). Otherwise it returns "". entry may be nil.
+// lacksCatalogHead describes the loss if a backup lacks the newest restore point that the store's
+// catalog of volumes lists for it: either the last packs are gone, or a copy of the cluster has
+// written other ones (K30). Otherwise it returns "". entry may be nil.
 func lacksCatalogHead(entry *catalog.Entry, p Point) (string, error) {
 	if entry == nil || entry.Head.Number == 0 {
 		return "", nil
@@ -161,8 +162,8 @@ func lacksCatalogHead(entry *catalog.Entry, p Point) (string, error) {
 	return "", err
 }
 
-// catalogEntry returns the catalog's entry for a backup that the cluster has no record of, or nil.
-// Call it before reading the history, so that the history cannot be older than the entry.
+// catalogEntry returns what the store's list of volumes says of a backup that the cluster does not
+// know, or nil. Call it before listing the backup's packs, or the entry could name a newer pack.
 func (c *Client) catalogEntry(ctx context.Context, b Backup) (*catalog.Entry, error) {
 	if r, err := c.recordOf(ctx, b.At); r != nil || err != nil {
 		return nil, err

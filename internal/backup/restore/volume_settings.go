@@ -23,7 +23,7 @@ type description struct {
 	outdated error
 }
 
-// withDescription adds the settings of a backup's volume, unless the cluster has the volume.
+// withDescription adds to b its volume's saved settings, unless the cluster still has the volume.
 func (c *Client) withDescription(ctx context.Context, b Backup) (Backup, error) {
 	if b.description != nil {
 		return b, nil
@@ -77,7 +77,7 @@ func (c *Client) unpublished(ctx context.Context, id block.VolumeID) (*descripti
 	return &description{record: catalog.NewRecord(x), access: x.Volume.Access, keys: x.Volume.Keys}, nil
 }
 
-// readRecord returns nil without an error if the volume has no record.
+// readRecord reads a volume's names and settings from the store. It returns nil if there are none.
 func readRecord(ctx context.Context, at view.Volume) (*catalog.Record, error) {
 	r, err := catalog.Describe(ctx, at)
 	if errors.Is(err, block.NotFound) {
@@ -130,7 +130,7 @@ func describeStored(ctx context.Context, at view.Volume, v *storedVolume) (*desc
 	return d, nil
 }
 
-// apply copies the settings to the spec of a new volume, whose size is set. d may be nil.
+// apply copies the backed-up settings into spec, which must already have its size. d may be nil.
 func (d *description) apply(spec *metadata.VolumeSpec) {
 	if d == nil {
 		return
@@ -146,7 +146,7 @@ func (d *description) apply(spec *metadata.VolumeSpec) {
 	}
 }
 
-// newestKeys returns the newer of d's keys and k. Both may be nil.
+// newestKeys returns k or the backed-up keys in d, whichever are newer. d and k may be nil.
 func (d *description) newestKeys(k *metadata.Keys) *metadata.Keys {
 	if d == nil {
 		return k
@@ -154,7 +154,6 @@ func (d *description) newestKeys(k *metadata.Keys) *metadata.Keys {
 	return newerKeys(d.keys, k)
 }
 
-// newerKeys returns the keys with the higher revision. Both may be nil.
 func newerKeys(a, b *metadata.Keys) *metadata.Keys {
 	if a != nil && (b == nil || a.Revision > b.Revision) {
 		return a
@@ -172,7 +171,7 @@ func (d *description) outdatedError() error {
 		"Check its settings and key holders, then run 'sextant volume allow' with its name and its clients, or with --all", d.outdated)
 }
 
-// restoreLimits gives a new volume the limits of its source, which a VolumeSpec cannot carry. d may be nil.
+// restoreLimits gives a restored volume its source's IOPS and bandwidth limits. d may be nil.
 func (c *Client) restoreLimits(ctx context.Context, v metadata.Volume, d *description) (metadata.Volume, error) {
 	if d == nil || d.record == nil || d.record.IOPS == 0 && d.record.Bandwidth == 0 {
 		return v, nil

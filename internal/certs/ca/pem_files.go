@@ -50,7 +50,6 @@ func readFile(path string) ([]byte, error) {
 	return text, nil
 }
 
-// readKey reads a key written by writeKey. Error kinds: Invalid, and those of readFile.
 func readKey(path string) (*ecdsa.PrivateKey, error) {
 	text, err := readFile(path)
 	if err != nil {

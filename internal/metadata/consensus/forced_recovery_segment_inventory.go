@@ -27,9 +27,10 @@ const (
 	listingTimeout = 20 * time.Second
 )
 
-// inventory serves the API during a forced recovery, and collects the highest committed position
-// that callers have seen. If wantListings is set, it also asks segment daemons to list their
-// segments. All callers are redirected until the member is the leader.
+// inventory serves the API during a forced recovery of the metadata service, and collects the
+// highest Raft position that callers have seen committed. If wantListings is set, it also asks
+// segment daemons to list their segments. All callers are redirected until the member is the
+// leader.
 type inventory struct {
 	pb.UnimplementedMetadataServer
 	member       metadata.MemberID
@@ -48,7 +49,7 @@ type inventory struct {
 	}
 }
 
-// pendingNode describes a node that has called but has not listed its segments.
+// pendingNode is a storage node that has contacted this member, but not yet listed its segments.
 type pendingNode struct {
 	since  time.Time
 	failed string // the node's reason for not listing its segments
@@ -121,8 +122,8 @@ func daemonOf(req any) block.NodeID {
 	return ""
 }
 
-// recordCall records a call and returns the header for the reply. Error kind: Unavailable: the call comes
-// from another cluster.
+// recordCall records the Raft position that a caller reports, and returns the header for the reply.
+// Error kind: Unavailable: the call comes from another cluster.
 func (inv *inventory) recordCall(reported metadata.Heading, daemon block.NodeID) (metadata.Heading, error) {
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
@@ -188,8 +189,8 @@ func (inv *inventory) ListCopies(_ context.Context, req *pb.ListCopiesRequest) (
 	return &pb.ListCopiesReply{}, inv.mu.err
 }
 
-// done reports whether every node named in s or in a segment descriptor has listed its segments,
-// and no new node has called for a while. If not, waits tells the operator what is missing.
+// done reports whether every node named in s or in a segment's stored metadata has listed its
+// segments, and no new node has appeared for a while. If not, the string tells the operator why.
 func (inv *inventory) done(s *state.State) (ended bool, waits string, err error) {
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
@@ -224,8 +225,8 @@ func (inv *inventory) done(s *state.State) (ended bool, waits string, err error)
 	return time.Since(inv.mu.lastChange) >= inventoryQuiet, "more segment daemons may be about to connect", nil
 }
 
-// enoughReportersLocked reports whether enough active segment daemons have called to establish how
-// far the Raft log was committed (see voteGate), and no new one has called for a while.
+// enoughReportersLocked reports whether enough active segment daemons have contacted this member to
+// establish how far the Raft log was committed (see voteGate), and no new one has for a while.
 func (inv *inventory) enoughReportersLocked(s *state.State) (ended bool, waits string) {
 	var active []*reporter
 	called := 0

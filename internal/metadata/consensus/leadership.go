@@ -84,8 +84,8 @@ func (l *leadership) change(parent context.Context, leading bool) (t Term, ctx c
 	return l.mu.term, ctx
 }
 
-// serve starts serving in Raft term raftTerm, unless leadership term t has ended. It calls begin
-// before any caller can see that the member is serving.
+// serve marks this member as the serving leader, unless it has lost the leadership numbered t
+// meanwhile. It calls begin before any request can see that the member is serving.
 func (l *leadership) serve(t Term, raftTerm uint64, begin func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -177,9 +177,9 @@ func (n *Node) tryPrepare(ctx context.Context) error {
 // longer explains the absence of a leader.
 const leaderlessChecksMin = 3
 
-// noQuorumHint returns advice for when too few members are running to elect a leader. It does not
-// suggest --alone at first, because the other members are usually just starting too, and the
-// operator should not abandon them.
+// noQuorumHint returns advice for when too few members are running to elect a leader. At first it
+// does not suggest a forced restart without the others (--alone), because they are usually just
+// starting too.
 func (n *Node) noQuorumHint(members int) string {
 	hint := fmt.Sprintf("more than half of the %d members must be running", members)
 	if n.leaderlessChecks.Load() >= leaderlessChecksMin {

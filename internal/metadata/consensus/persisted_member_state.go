@@ -59,7 +59,6 @@ func (s *localState) load(alone bool) error {
 	return s.checkLostHistory()
 }
 
-// get returns the value of a key, or 0 if it was never written.
 func (s *localState) get(key []byte) uint64 {
 	if v, err := s.store.GetUint64(key); err == nil {
 		return v
@@ -81,7 +80,6 @@ func (s *localState) needsCatchUp() bool { return s.get(needsCatchUpKey) == 1 }
 // and every start since has had that option too.
 func (s *localState) recoveredAlone() bool { return s.get(aloneKey) == 1 }
 
-// saveApplied persists this member's applied index.
 func (s *localState) saveApplied(now uint64) {
 	if now == s.applied.Load() {
 		return

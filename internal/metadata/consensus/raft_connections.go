@@ -53,7 +53,8 @@ const (
 	requestTimeout = 30 * time.Second
 )
 
-// stream is Raft's network layer: TCP with the handshake above. It implements raft.StreamLayer.
+// stream is Raft's network layer (raft.StreamLayer): TCP, with a handshake that checks the cluster
+// id.
 type stream struct {
 	listener  net.Listener
 	advertise net.Addr
@@ -91,7 +92,7 @@ type acceptedConn struct {
 	hasDeadline bool // a deadline is set
 }
 
-// Read reads from the connection. In the middle of a request, it waits at most limit.
+// Read reads from the connection. It has a deadline only in the middle of a request.
 func (c *acceptedConn) Read(p []byte) (int, error) {
 	if c.inRequest != c.hasDeadline || c.inRequest {
 		var until time.Time
@@ -108,13 +109,12 @@ func (c *acceptedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write sends a reply, which ends the current request.
+// Write sends a reply to a Raft request. That ends the request, so the next read has no deadline.
 func (c *acceptedConn) Write(p []byte) (int, error) {
 	c.inRequest = false
 	return c.Conn.Write(p)
 }
 
-// Close closes the connection and removes it from the stream's set.
 func (c *acceptedConn) Close() error {
 	c.stream.mu.Lock()
 	delete(c.stream.mu.accepted, c)
@@ -134,7 +134,6 @@ func newStream(l net.Listener, advertise string, cluster block.ClusterID, member
 	return s
 }
 
-// address is a HOST:PORT that may be unresolved.
 type address string
 
 func (address) Network() string  { return "tcp" }
@@ -342,8 +341,8 @@ func (a *authenticator) apiCredentials() credentials.TransportCredentials {
 	return access.Credentials(a.peers, a.turns, a.refuse)
 }
 
-// acceptMember authenticates a connection to the Raft port, which only members may use. Error kinds:
-// those of certs.Peers.Take.
+// acceptMember authenticates a connection to the Raft port, which only members may use. Error
+// kinds: those of certs.Peers.Take.
 func (a *authenticator) acceptMember(c net.Conn) (net.Conn, error) {
 	s, peerID, err := tlsconn.AcceptBlocking(a.peers, c, a.turns)
 	if err == nil && peerID != (certs.Name{}) && peerID.Role != certs.Metadata {

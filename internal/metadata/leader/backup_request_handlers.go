@@ -104,8 +104,8 @@ func (ld *Leader) ChangeBackup(ctx context.Context, op *backuppb.Op, admin bool)
 	})
 }
 
-// commitPending commits the in-memory state that an operation depends on, before the operation is
-// proposed.
+// commitPending commits the in-memory state that a backup operation depends on, before the
+// operation is proposed.
 func (ld *Leader) commitPending(ctx context.Context, op *backuppb.Op, id block.VolumeID) error {
 	switch op.GetBody().(type) {
 	case *backuppb.Op_Sync, *backuppb.Op_Pin, *backuppb.Op_RaiseFloor, *backuppb.Op_Acquire:

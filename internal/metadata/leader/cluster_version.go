@@ -27,11 +27,11 @@ const (
 )
 
 // upgradeTimer records since when all members have supported this leader's newest cluster version.
-// since is zero while a member does not support it.
+// The time is zero while a member does not support it.
 type upgradeTimer struct{ since time.Time }
 
-// due records whether all members support the new version now, and reports whether it is time to
-// raise the cluster version.
+// due reports whether it is time to raise the cluster version. The last argument says whether all
+// members support the new version now.
 func (t *upgradeTimer) due(now time.Time, all bool) bool {
 	switch {
 	case !all:
@@ -56,7 +56,6 @@ func (ld *Leader) autoUpgrade(ctx context.Context, a *upgradeTimer) {
 	}
 }
 
-// raiseVersion commits the newest cluster version that this member supports.
 func (ld *Leader) raiseVersion(ctx context.Context) error {
 	_, err := ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_SetLevel{SetLevel: &pb.SetLevel{Level: state.Version}}})
 	if err == nil {

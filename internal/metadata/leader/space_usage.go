@@ -63,7 +63,7 @@ func (t *usageTotals) record(id block.NodeID, boot block.Boot, reported *metadat
 	return true
 }
 
-// add adds a share to a volume's total, or subtracts it if times is -1.
+// add adds a node's usage to a volume's total, or subtracts it if times is -1.
 func (t *usageTotals) add(down bool, v block.VolumeID, s share, times int) {
 	all := t.up
 	if down {
@@ -87,7 +87,7 @@ func (t *usageTotals) forget(id block.NodeID) {
 	}
 }
 
-// move moves a node's shares to the totals of the nodes that are down, or of those that are up.
+// move transfers a node's usage between the totals for up and down nodes when its state changes.
 func (t *usageTotals) move(u *nodeUsage, down bool) {
 	if u.down == down {
 		return

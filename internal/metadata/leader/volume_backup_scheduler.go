@@ -122,8 +122,8 @@ func (ld *Leader) syncHead(ctx context.Context, id block.VolumeID) error {
 	return nil
 }
 
-// commitRestorePoint commits taken as the volume's newest restore point (K20). It does nothing if
-// the gateway has a backup session with the leader, because it then reports such points itself.
+// commitRestorePoint commits the restore point that a gateway has taken as the volume's newest
+// (K20). It does nothing if the gateway has an upload session, which reports such points itself.
 func (ld *Leader) commitRestorePoint(ctx context.Context, v metadata.Volume, taken metadata.Snapshot) error {
 	var r record.Record
 	ld.fsm.View(func(st *state.State) {
@@ -155,7 +155,6 @@ func (ld *Leader) ownsStore() (owns bool) {
 	return owns
 }
 
-// describeBackups fills in Volume.Backup.
 func (ld *Leader) describeBackups(volumes []metadata.Volume) {
 	_ = ld.viewBackup(func(v backupView) error { // below version 7 nothing is known
 		for i := range volumes {
@@ -202,8 +201,8 @@ func (ld *Leader) TakeRestorePoint(ctx context.Context, v metadata.Volume, token
 	return &pb.TakeMomentReply{Taken: taken}, err
 }
 
-// requestRestorePoint requests a restore point from a volume's gateway. taken is nil until the gateway has reported
-// it.
+// requestRestorePoint requests a restore point from a volume's gateway. It returns nil until the
+// gateway has reported the point.
 func (m *memory) requestRestorePoint(v metadata.Volume, token uint64) (taken *pb.Snapshot, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -51,7 +51,7 @@ func FreeAddress(t testing.TB) string {
 	return at.String()
 }
 
-// Spec describes a volume with groups of 1 MiB, which can be created without nodes.
+// Spec describes a volume with groups of 1 MiB. The service accepts it even if it has no nodes.
 func Spec(name string, size block.ByteCount) metadata.VolumeSpec {
 	return metadata.VolumeSpec{Name: name, Geometry: block.Geometry{Size: size, PGSize: block.MiB}, Quorum: metadata.DefaultQuorum, AllowUnplaceable: true}
 }
@@ -135,7 +135,7 @@ func (d *Daemon) Begin(boot block.Boot, length block.LogLength) error {
 	return err
 }
 
-// Again repeats a registration that err refused as stale, with the boot number that err supplies.
+// Again registers again after err rejected the daemon as rolled back, with the boot number in err.
 func (d *Daemon) Again(err error) error {
 	d.t.Helper()
 	var older *metadata.OlderFolder

@@ -3,12 +3,11 @@ package memfs
 // pageSize is the unit in which contents share memory, in bytes.
 const pageSize = 4096
 
-// sectorsPerPage is the number of sectors in a page. A dirty set has one bit for each.
+// sectorsPerPage is the number of sectors in a page. A page's dirty bitmap has a bit for each.
 const sectorsPerPage = pageSize / Sector
 
-// page is a piece of a content. Pages are copy-on-write: a shared page belongs to more than one
-// content, and is never modified again. A crash clone thus costs one pointer per page instead of a
-// copy of the disk.
+// page is a piece of a file's content. A page that several files or disks share is never modified
+// again (copy-on-write). Cloning a disk to simulate a crash thus costs only one pointer per page.
 type page struct {
 	shared bool
 	b      [pageSize]byte
@@ -70,7 +69,6 @@ func (c *content) resize(size int) {
 	c.size = size
 }
 
-// readAt copies the bytes at off into p, and returns the number copied.
 func (c *content) readAt(p []byte, off int) int {
 	n := max(min(len(p), c.size-off), 0)
 	for done := 0; done < n; {
@@ -86,7 +84,6 @@ func (c *content) readAt(p []byte, off int) int {
 	return n
 }
 
-// writeAt overwrites the bytes at off. The range must be within c's size.
 func (c *content) writeAt(p []byte, off int) {
 	for len(p) > 0 {
 		at := off % pageSize
@@ -95,8 +92,8 @@ func (c *content) writeAt(p []byte, off int) {
 	}
 }
 
-// take copies sectors of page i from the content from into c. set selects the sectors. It stops at
-// the shorter of the two sizes.
+// take copies into c the sectors of page i of another file that the bitmap set selects. It stops at
+// the end of the shorter file.
 func (c *content) take(from *content, i int, set uint8) {
 	end := min(c.size, from.size) - i*pageSize
 	if end <= 0 {

@@ -35,7 +35,7 @@ func At(file uint32, page uint16) Location {
 	return Location(file) | Location(page)<<32 | Location(Data)<<48
 }
 
-// Of returns the Location of a block without data.
+// Of returns the Location of a block that has no data because it is zeroed or was never written.
 func Of(k Kind) Location { return Location(k) << 48 }
 
 // Kind returns the state of the block.
@@ -89,8 +89,8 @@ type leaf struct {
 	// saved is where the last checkpoint stored the leaf. That copy is outdated if dirty is set.
 	saved Saved
 	rest  defaultState
-	// frozen is set while a checkpoint is writing blocks, which must then be copied before a
-	// change.
+	// frozen is set while a checkpoint is writing l.blocks. The slice must then be copied before it is
+	// changed.
 	frozen bool
 	// dirty is set if blocks differs from the saved leaf.
 	dirty bool
@@ -108,7 +108,6 @@ func defaultStateOf(k Kind) defaultState {
 
 func (d defaultState) location() Location { return Of(Kind(d)) }
 
-// is reports whether e has the default state d.
 func (d defaultState) is(e *entry) bool { return Kind(d) == e.kind() }
 
 // maxListLen is the most blocks that a leaf keeps in a sorted list. Beyond that it switches to an
@@ -144,7 +143,7 @@ func densify(some []entry, rest Location) []entry {
 	return all
 }
 
-// listed returns the number of blocks that are not in the default state.
+// listed counts the entries that a sparse leaf would have to list: those not in the default state.
 func listed(blocks []entry, as defaultState) (n int) {
 	for i := range blocks {
 		if !as.is(&blocks[i]) {
@@ -154,7 +153,6 @@ func listed(blocks []entry, as defaultState) (n int) {
 	return n
 }
 
-// get returns the location and checksum of block number n of the leaf.
 func (l *leaf) get(n int) (Location, block.Sum) {
 	if i, found := search(l.blocks, n); found {
 		return l.blocks[i].location(), l.blocks[i].sum
@@ -162,16 +160,16 @@ func (l *leaf) get(n int) (Location, block.Sum) {
 	return l.rest.location(), 0
 }
 
-// settled notes that the change at lsn has been applied to this leaf. Blocks copied from a peer
-// pass 0, because the leaf's LSN is set only when all of it has arrived.
+// settled records that the change at lsn has been applied to this index leaf. For blocks copied
+// from a peer, callers pass 0, because the leaf's LSN is set only when all its blocks have arrived.
 func (l *leaf) settled(lsn block.LSN) {
 	if lsn > l.maxLSN || lsn != 0 && !mutant.On(mutant.RewoundLeafKeepsLSN) {
 		l.maxLSN = lsn
 	}
 }
 
-// inserted inserts the element one at index i of all, whose length never exceeds most. The capacity
-// grows by a quarter at a time, so that memory use stays close to the length.
+// inserted returns the slice with an element inserted at index i. The capacity grows by a quarter
+// at a time, up to the given maximum, so that memory use stays close to the length.
 func inserted[T any](all []T, i int, one T, most int) []T {
 	if len(all) == cap(all) {
 		all = grown(all, min(most, len(all)+len(all)/4+1))
@@ -182,5 +180,5 @@ func inserted[T any](all []T, i int, one T, most int) []T {
 	return all
 }
 
-// grown returns a copy of all with capacity n, rounded up by the allocator.
+// grown returns a copy of the slice with capacity n, rounded up by the allocator.
 func grown[T any](all []T, n int) []T { return append(slices.Grow([]T(nil), n), all...) }

@@ -11,7 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 )
 
-// Request describes a request to the hooks.
+// Request describes a store request to the Before and After hooks.
 type Request struct {
 	Verb string       // "put", "get", "list" or "delete"
 	Key  objstore.Key // for "list", the prefix
@@ -69,7 +69,7 @@ func (s *Store) Counts() Counts {
 	return s.mu.counts
 }
 
-// do runs f under the lock, between the hooks.
+// do runs f under the store's lock, after the Before hook and before the After hook.
 func (s *Store) do(ctx context.Context, verb string, k objstore.Key, f func() error) error {
 	if err := ctx.Err(); err != nil {
 		return block.Wrap(block.Unavailable, err, "%s %s", verb, k)
@@ -179,7 +179,6 @@ func (s *Store) ListDirs(ctx context.Context, prefix string) (dirs []string, err
 	return dirs, err
 }
 
-// fromLocked returns the keys that are not less than k.
 func (s *Store) fromLocked(k objstore.Key) []objstore.Key {
 	i, _ := slices.BinarySearch(s.mu.keys, k)
 	return s.mu.keys[i:]

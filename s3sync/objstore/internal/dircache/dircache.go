@@ -2,15 +2,15 @@ package dircache
 
 import "context"
 
-// Key names the entries of a directory that match a listing's prefix.
+// Key identifies a cached listing: a directory, and the prefix that its entries match.
 type Key struct{ Dir, Prefix string }
 
-// Cache holds sorted entries.
+// Cache holds sorted directory entries, so that a paged listing reads each directory once.
 type Cache map[Key][]string
 
 type contextKey struct{}
 
-// With returns a context for the pages of one listing.
+// With returns a context with an empty Cache, which the pages of one listing share.
 func With(ctx context.Context) context.Context { return context.WithValue(ctx, contextKey{}, Cache{}) }
 
 // From returns the listing's cache, or a new one if ctx has none.
