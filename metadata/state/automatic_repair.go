@@ -131,7 +131,7 @@ type Load struct {
 }
 
 // Loads estimates how much data each node holds, given the average size of one copy of each volume.
-// Copies of permanently deleted volumes are left out.
+// Copies of deleted volumes are left out.
 func (s *State) Loads(has map[block.VolumeID]block.ByteCount) map[block.NodeID]Load {
 	all := make([]Load, s.next)
 	for _, v := range s.volumes.byID {
