@@ -32,7 +32,7 @@ type changeResult struct {
 }
 
 // Change applies new settings to the attached volume. One of the gateways must accept a connection
-// first; otherwise nothing changes (A13). Error kinds: those of Attach.
+// first; otherwise nothing changes (A13). Error kinds: any from Attach.
 func (k *Supervisor) Change(ctx context.Context, to Settings) error {
 	c := changeRequest{to: to, reply: make(chan error, 1)}
 	ended := func() error {

@@ -164,8 +164,8 @@ func (r *relay) close() {
 }
 
 // connectFirst tries the gateways in order, to get a device's first connection. The operator is
-// waiting, so the error gives the reason for each gateway. Error kinds: those of greet.Go, and Version
-// if a gateway is too old.
+// waiting, so the error gives the reason for each gateway. Error kinds: any from greet.Go, and
+// Version if a gateway is too old.
 func (k *Supervisor) connectFirst(ctx context.Context) (at int, s *socket, e greet.Export, err error) {
 	return tryGateways(k.cfg.Gateways, func(a greet.Address) (*socket, greet.Export, error) { return k.openNamed(ctx, a) })
 }

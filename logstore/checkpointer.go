@@ -81,7 +81,7 @@ func (c *checkpointer) covers(f *logFile) bool {
 	return c.mu.covered.Behind(&f.header)
 }
 
-// takeNow takes a checkpoint on the caller's goroutine, without pacing. Error kinds: those of take.
+// takeNow takes a checkpoint on the caller's goroutine, without pacing. Error kinds: any from take.
 func (c *checkpointer) takeNow() error {
 	c.expedite()
 	return c.take(c.store.stop)

@@ -88,7 +88,7 @@ func newAllocator(fs retryingFS, dir string, disk block.DiskID, cfg *Config) *al
 }
 
 // withFile opens a file, creating it if mode says so, calls fn on it, and closes it. Error kinds:
-// those of fn, NoSpace, Unavailable.
+// any from fn, NoSpace, Unavailable.
 func (a *allocator) withFile(name string, mode vfs.Mode, fn func(w vfs.File) error) error {
 	what := "opening"
 	if mode&vfs.Create != 0 {

@@ -54,7 +54,7 @@ func (g *Segment) Hydration() Hydrating {
 
 // BeginHydration makes the segment accept blocks copied from peers (COPY records), or resumes doing
 // so after a restart. From now until Hydrate, the segment cannot be read and its floor (oldest
-// readable LSN) does not move. Error kinds: those of Wait.
+// readable LSN) does not move. Error kinds: any from Wait.
 func (g *Segment) BeginHydration() error {
 	g.mu.Lock()
 	x := &g.mu.index
@@ -138,7 +138,7 @@ func (r *CopyRun) check() error {
 // Every 2 MiB range that changed after Hydration().After must have been copied as of that LSN or
 // later. On return the segment is complete up to that LSN, but reads must wait until its log
 // reaches the highest LSN as of which any range was copied. Error kinds: Invalid, Unavailable (some
-// ranges are only partly copied and are not used; the caller must begin again), and those of Wait.
+// ranges are only partly copied and are not used; the caller must begin again), and any from Wait.
 func (g *Segment) Hydrate(cut block.LSN) error {
 	g.mu.RLock()
 	x := &g.mu.index
@@ -235,7 +235,7 @@ func (g *Segment) canServeLeavesLocked() error {
 // ReadSettled reads n blocks starting at first, for a peer that is copying this segment, and
 // verifies their checksums. The blocks must be in one index leaf (an aligned 2 MiB range). It reads
 // as of the oldest readable LSN, which it returns as cut. maxLSN is the LSN of the leaf's last
-// change up to cut. Error kinds: those of ReadAt and Leaves.
+// change up to cut. Error kinds: any from ReadAt and Leaves.
 func (g *Segment) ReadSettled(first block.Index, n block.Count, dst *ReadResult) (cut, maxLSN block.LSN, err error) {
 	dst.reset(g, first)
 	if len(dst.Buf) < int(n)*block.Size || n == 0 || first%leafBlocks+block.Index(n) > leafBlocks {

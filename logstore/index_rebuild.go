@@ -265,7 +265,7 @@ type Rebuilt struct {
 //
 // It writes nothing if the log is damaged, because existing checkpoints may then hold information
 // that the log has lost. Unless cfg.EmptyCopies is set, it also writes nothing if a segment that
-// was once copied from peers would end up empty. Error kinds: those of Open, Corrupt (the log is
+// was once copied from peers would end up empty. Error kinds: any from Open, Corrupt (the log is
 // damaged), Held (segments would be emptied).
 func Rebuild(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (sum Rebuilt, err error) {
 	if there, err := Present(fsys, dir); err != nil || !there {

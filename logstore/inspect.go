@@ -123,7 +123,7 @@ func Inspect(fsys vfs.FS, dir string, in Inspector) (LogSummary, error) {
 }
 
 // Identify returns the disk id from the first readable log file header in dir, so that the caller
-// can open the log with ReadOnly. Error kinds: those of Inspect, Corrupt.
+// can open the log with ReadOnly. Error kinds: any from Inspect, Corrupt.
 func Identify(fsys vfs.FS, dir string) (block.DiskID, error) {
 	parts, err := openForInspection(fsys, dir)
 	defer closeFound(parts)
@@ -355,7 +355,7 @@ type SavedSegment struct {
 
 // InspectCheckpoints reads the checkpoints in dir, using the same decoder and decisions as Open,
 // and changes nothing. No daemon may have the log open. An unreadable checkpoint is reported in its
-// Damage field. Error kinds: those of Inspect.
+// Damage field. Error kinds: any from Inspect.
 func InspectCheckpoints(fsys vfs.FS, dir string) ([]CheckpointInfo, error) {
 	parts, err := openForInspection(fsys, dir)
 	defer closeFound(parts)

@@ -281,7 +281,7 @@ func (g *Segment) recheckBlock(f *logFile, at format.Location, b block.Index, wa
 }
 
 // Map appends to runs the runs of blocks that ReadAt would return, without reading any data. Error
-// kinds: those of ReadAt, except Corrupt.
+// kinds: any from ReadAt, except Corrupt.
 func (g *Segment) Map(at block.LSN, first block.Index, n block.Count, runs []Run) ([]Run, error) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

@@ -50,7 +50,7 @@ func (r *Repair) Span() chain.Span { return r.span }
 // differs is repaired too. The repair is logged as a move from the damaged location, so it has no
 // effect if the index no longer points there. Error kinds: Mismatch (payload has a different
 // checksum, or only one of payload and block is encrypted), NotFound (the block has changed since
-// BeginRepair, or is not damaged), Invalid, and those of Wait.
+// BeginRepair, or is not damaged), Invalid, and any from Wait.
 func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
 	g, b, f := r.seg, r.block, r.v.Found
 	if len(payload) != block.Size {
@@ -78,7 +78,7 @@ func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
 
 // RepairAt repairs block b with payload, which another copy returned for a read as of the committed
 // LSN at. Error kinds: NotFound (the newest local version cannot be proved to be the version that
-// was current at that LSN), and those of BeginRepair and Finish.
+// was current at that LSN), and any from BeginRepair and Finish.
 func (g *Segment) RepairAt(at block.LSN, b block.Index, payload []byte, meta block.CipherMeta) error {
 	g.mu.RLock()
 	m, err := g.matchLocked(b, chain.CommittedSpan(at))
@@ -100,11 +100,11 @@ func (g *Segment) RepairAt(at block.LSN, b block.Index, payload []byte, meta blo
 	return r.Finish(payload, meta)
 }
 
-// Mend repairs the newest version of block b with payload. Error kinds: those of
-// BeginRepair and Finish.
+// Mend repairs the newest version of block b with payload. Error kinds: any from BeginRepair and
+// Finish.
 //
-// Deprecated: Mend cannot tell another version with the same checksum from the damaged
-// one. Use BeginRepair or RepairAt.
+// Deprecated: Mend cannot tell another version with the same checksum from the damaged one. Use
+// BeginRepair or RepairAt.
 func (g *Segment) Mend(b block.Index, payload []byte, meta block.CipherMeta) error {
 	r, err := g.BeginRepair(b)
 	if err != nil {

@@ -32,13 +32,13 @@ func (d LeafDigest) add(p []byte) LeafDigest {
 
 // Digest returns the digests of n index leaves (2 MiB each) as of LSN at, starting with the leaf
 // that contains block first. It hashes block numbers and checksums, and reads no data. Error kinds:
-// those of ReadAt, except Corrupt.
+// any from ReadAt, except Corrupt.
 func (g *Segment) Digest(at block.LSN, first block.Index, n int) ([]LeafDigest, error) {
 	return digests(first, n, func(leaf block.Index) (LeafDigest, error) { return g.leafDigest(at, leaf) })
 }
 
 // DeepDigest is like Digest, but reads the data and hashes it with SHA-256. While it runs, it keeps
-// the segment readable as of the given LSN. Error kinds: those of Pin and ReadAt.
+// the segment readable as of the given LSN. Error kinds: any from Pin and ReadAt.
 func (g *Segment) DeepDigest(at block.LSN, first block.Index, n int) ([]LeafDigest, error) {
 	release, err := g.Pin(at)
 	if err != nil {

@@ -137,7 +137,7 @@ func (s *Store) Segments() []*Segment {
 
 // CreateSegment creates an empty segment that refuses volume epochs below promise, so that older
 // gateways are fenced from the start (rule R24). The segment is durable on return. Error kinds:
-// Exists, Invalid, NoSpace, and those of Wait.
+// Exists, Invalid, NoSpace, and any from Wait.
 func (s *Store) CreateSegment(id block.SegmentID, promise block.VolumeEpoch, config []byte) (*Segment, error) {
 	if id.IsZero() || promise > block.MaxVolumeEpoch {
 		return nil, block.Errorf(block.Invalid, "a segment needs an id, and a volume epoch of at most %d", block.MaxVolumeEpoch)
@@ -203,7 +203,7 @@ func (s *Store) unregister(g *Segment) {
 }
 
 // DropSegment durably deletes a segment. Records that were already enqueued for it may still be
-// written. Error kinds: NotFound, and those of Wait.
+// written. Error kinds: NotFound, and any from Wait.
 func (s *Store) DropSegment(id block.SegmentID) error {
 	g, ok := s.Segment(id)
 	if !ok {
@@ -212,7 +212,7 @@ func (s *Store) DropSegment(id block.SegmentID) error {
 	return s.logInternal(g, &internalRecord{d: format.Descriptor{Seg: g.idx, Type: format.TypeDrop}, done: func() { s.unregister(g) }})
 }
 
-// ClearDamage records that the segment is known to be complete again. Error kinds: those of Wait.
+// ClearDamage records that the segment is known to be complete again. Error kinds: any from Wait.
 func (g *Segment) ClearDamage() error {
 	return g.store.logInternal(g, &internalRecord{d: format.Descriptor{Seg: g.idx, Type: format.TypeStatus, Flags: format.FlagCleared}})
 }

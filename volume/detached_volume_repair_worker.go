@@ -25,7 +25,7 @@ const (
 // No client can read or write through a repair worker, so the next gateway need not wait for it.
 // That gateway gets the volume immediately, and the worker exits (rules H1 to H3).
 //
-// Error kinds: those of Open; Held (a gateway has the volume); Closed or Fenced (it was taken
+// Error kinds: any from Open; Held (a gateway has the volume); Closed or Fenced (it was taken
 // over).
 func Repair(ctx context.Context, id block.VolumeID, cfg Config) error {
 	return runWorker(ctx, id, cfg, func(v *Volume) { v.repairUntilIdle(ctx) })

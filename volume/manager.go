@@ -59,7 +59,7 @@ func NewManager(cfg Config) *Manager {
 // Acquire returns the volume with the given id, opening it if necessary. name must be the volume's
 // current name in the metadata service. The caller must call Release afterward.
 //
-// Error kinds: those of Open, including NotFound if the volume was deleted or renamed after the
+// Error kinds: any from Open, including NotFound if the volume was deleted or renamed after the
 // caller looked up its id; Closed.
 func (m *Manager) Acquire(ctx context.Context, id block.VolumeID, name string) (*Volume, error) {
 	return m.AcquireFor(ctx, id, name, "")

@@ -117,7 +117,7 @@ func Ask(ctx context.Context, a Address, name string) (Export, error) {
 }
 
 // Go opens a volume with NBD_OPT_GO, and returns the connection, a socket or a *tlsconn.Conn. Error
-// kinds: those of Ask, and Stale if the client may not reconnect because its cached data may be out
+// kinds: any from Ask, and Stale if the client may not reconnect because its cached data may be out
 // of date (A12).
 func Go(ctx context.Context, a Address, name string) (net.Conn, Export, error) {
 	c, err := a.connectWithTimeout(ctx)

@@ -43,7 +43,7 @@ type Call struct {
 
 // Dial connects to the daemon and performs the handshake. The returned connection is a
 // *net.TCPConn, or a *tlsconn.Conn that wraps one, and has no deadline. Error kinds: Unavailable,
-// Mismatch, those of a refusal, and those of certs.Peers.Call.
+// Mismatch, any from a refusal, and any from certs.Peers.Call.
 func (c Call) Dial(ctx context.Context) (nc net.Conn, r *wire.Reader, w wire.Welcome, err error) {
 	dialCtx, cancel := context.WithTimeout(ctx, cmp.Or(c.Within, DialTimeout))
 	defer cancel()
@@ -152,7 +152,7 @@ type Conn struct {
 
 // Connect connects to a peer's daemon. ident supplies the cluster, volume, group and epochs for
 // requests; the segment id comes from the peer. The connection is closed when ctx ends. Error
-// kinds: those of Call.Dial.
+// kinds: any from Call.Dial.
 func Connect(ctx context.Context, to Peer, ident wire.Identity, sender string, c clock.Clock, certs *certs.Peers) (*Conn, error) {
 	call := Call{Cluster: ident.Cluster, Node: to.Node, Disk: to.Disk, Address: to.Address, Purpose: wire.ForPeers, Sender: sender, Clock: c, Certs: certs}
 	nc, r, welcome, err := call.Dial(ctx)
@@ -188,7 +188,7 @@ func (p *Conn) Send(frame []byte) error {
 
 // Receive returns the next reply, which must be of type t or its variant with cipher metadata. If
 // the reply has a payload, it is returned in a buffer that the caller must release. Error kinds:
-// those of a refusal, Unavailable.
+// any from a refusal, Unavailable.
 func (p *Conn) Receive(t wire.Type) (h wire.Header, meta []byte, buf *slab.Buffer, err error) {
 	_ = p.nc.SetDeadline(p.clock.Now().Add(replyTimeout))
 	h, meta, err = p.r.Next()
@@ -272,7 +272,7 @@ func (p *Conn) Version(b block.Index, since, at block.LSN) (payload []byte, seal
 	return p.read(wire.Read{Identity: p.Ident, Since: since, At: at, Block: b, Count: 1, Mending: true})
 }
 
-// Block reads one block as of an LSN. Error kinds: those of Conn.Version.
+// Block reads one block as of an LSN. Error kinds: any from Conn.Version.
 //
 // Deprecated: an older peer answers with any version of the block. Use Conn.Version.
 func (p *Conn) Block(at block.LSN, b block.Index) (payload []byte, seal block.CipherMeta, err error) {

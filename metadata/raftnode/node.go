@@ -80,9 +80,9 @@ type Node struct {
 }
 
 // Start starts a member. When it returns, the API is serving; use AwaitReady to wait for a leader.
-// ctx bounds only the startup. Error kinds: Invalid; Held: a port or the directory is in use;
-// Mismatch, Version, Corrupt: the directory is not this member's or is damaged, or the cluster to
-// join rejects it; Unavailable: no join address answered.
+// ctx bounds only the startup. Error kinds: Invalid; Held (a port or the directory is in use);
+// Mismatch, Version, Corrupt (the directory is not this member's or is damaged, or the cluster to
+// join rejects it); Unavailable (no join address answered).
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	t := cfg.Timing
 	if t.DownAfter < 0 || t.LeaseFor < 0 {
@@ -114,13 +114,13 @@ func (n *Node) RaftAddr() string { return n.raft.RaftAddr() }
 func (n *Node) Cluster() block.ClusterID { return n.raft.Cluster() }
 
 // Ready returns nil if this member is the serving leader, or is a voter that knows the leader.
-// Error kinds: Unavailable; those of Err.
+// Error kinds: Unavailable; any from Err.
 func (n *Node) Ready() error { return n.raft.Ready() }
 
 // New reports whether this member is joining an existing cluster with an empty data directory.
 func (n *Node) New() bool { return n.raft.IsNew() }
 
-// AwaitReady waits until Ready returns nil. Error kinds: Unavailable: ctx is done; those of Err.
+// AwaitReady waits until Ready returns nil. Error kinds: Unavailable (ctx is done); any from Err.
 func (n *Node) AwaitReady(ctx context.Context) error { return n.raft.AwaitReady(ctx) }
 
 // Failed returns a channel that is closed when the member fails. Err then returns the cause.
@@ -133,5 +133,5 @@ func (n *Node) Err() error { return n.raft.Err() }
 //
 // If the disk hangs, Close gives up after 10 seconds, and the process should then exit. The
 // directory stays locked until the process exits or the disk recovers, because Raft may still write
-// to it. Error kind: Unavailable: Close gave up.
+// to it. Error kind: Unavailable (Close gave up).
 func (n *Node) Close() error { return n.raft.Close() }

@@ -107,7 +107,7 @@ func (s *State) updateLedger(c *pb.Command, news []block.VolumeID) {
 	}
 }
 
-// record brings a volume's backup record up to date.
+// record passes a volume's changes to the ledger, which tracks the state of its backup.
 func (vs *volumes) record(v *Volume) {
 	if l := vs.cluster.ledger; l != nil {
 		l.Update(v.view())

@@ -37,7 +37,7 @@ func NewReader() *Reader {
 	return &Reader{zip: z}
 }
 
-// Open reads the metadata of a pack of the given size. Error kinds: those of fetch; Corrupt;
+// Open reads the metadata of a pack of the given size. Error kinds: any from fetch; Corrupt;
 // Version if a newer build wrote the pack.
 func (r *Reader) Open(size block.ByteCount, fetch Fetch) (*Pack, error) {
 	return r.open(size, fetch, decodeInfo)

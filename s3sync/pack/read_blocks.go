@@ -67,13 +67,13 @@ func (t *Table) Spans(wants []Want, limit block.ByteCount) []Span {
 	return spans
 }
 
-// Verify reads and verifies all data that a table refers to. Error kinds: those of Data.
+// Verify reads and verifies all data that a table refers to. Error kinds: any from Data.
 func (p *Pack) Verify(t *Table) error {
 	return p.Data(t, t.All(), func(Want, []byte) error { return nil })
 }
 
 // Data reads blocks, verifies them, and passes them to visit in the order in which they lie in the
-// pack. The data is valid until visit returns. Error kinds: those of fetch and visit; Corrupt.
+// pack. The data is valid until visit returns. Error kinds: any from fetch and visit; Corrupt.
 func (p *Pack) Data(t *Table, wants []Want, visit func(w Want, data []byte) error) error {
 	for _, s := range t.Spans(wants, maxSpan) {
 		stored, err := p.fetch(s.Offset, s.Length)

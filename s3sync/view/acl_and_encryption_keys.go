@@ -111,7 +111,7 @@ func (v Volume) LastKeys(ctx context.Context) ([]byte, error) {
 }
 
 // Access returns the newest access list that SetAccess has stored, or nil if the volume never had
-// one. Error kinds: Corrupt; those of the store.
+// one. Error kinds: Corrupt; any from the store.
 func (v Volume) Access(ctx context.Context) (*Access, error) {
 	last, err := v.lastNumbered(ctx, accessDir)
 	if err != nil || last.Key == "" {

@@ -62,7 +62,7 @@ func (h *History) Summary() (Summary, error) {
 }
 
 // Summarize summarizes a volume's history from its manifest, and the first and last pack of each
-// session in its log. It does not notice damage to other objects. Error kinds: those of Open.
+// session in its log. It does not notice damage to other objects. Error kinds: any from Open.
 func Summarize(ctx context.Context, v Volume) (Summary, error) {
 	p := NewPacks()
 	state, err := p.find(ctx, v)

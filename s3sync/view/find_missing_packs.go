@@ -17,7 +17,7 @@ import (
 
 // Locate finds the objects of the volume's backup that this cluster wrote, as judged by r, and
 // reports the first missing one. It opens only the first pack of each upload session. It is not a
-// public API. Error kinds: those of the store; Unavailable also if a listing omits an existing
+// public API. Error kinds: any from the store; Unavailable also if a listing omits an existing
 // pack.
 func (v Volume) Locate(ctx context.Context, r *packchain.Rule) (*packchain.Survey, error) {
 	s := surveyor{volume: v, packs: NewPacks(), rule: r}

@@ -27,7 +27,7 @@ type piece struct {
 
 func (p *piece) end() block.Index { return p.first + block.Index(p.want.Count) }
 
-// Index builds the block index of group g from the packs' tables. Error kinds: those of Group.
+// Index builds the block index of group g from the packs' tables. Error kinds: any from Group.
 func (v *View) Index(g block.PGIndex) (*Index, error) {
 	x := &Index{group: g, decryptor: &v.decryptor}
 	err := v.find(g, (*file).tableForClient, func(t *table, wants []pack.Want) {
@@ -143,7 +143,7 @@ func (x *Index) read(first block.Index, to []byte, fetch func(*chunkRead, *file)
 }
 
 // Read reads whole blocks for a waiting client. It fetches only the chunks that hold them, ahead of
-// bulk reads (K42). Blocks without data are zeroes. Error kinds: those of Group.
+// bulk reads (K42). Blocks without data are zeroes. Error kinds: any from Group.
 func (x *Index) Read(first block.Index, to []byte) error {
 	return x.read(first, to, func(c *chunkRead, f *file) ([]byte, error) { return f.object().Urgent(f.history.ctx, c.Span) })
 }

@@ -75,8 +75,8 @@ func (f *file) open() (*pack.Pack, error) {
 }
 
 // Read finds a volume's history and loads all its restore points, which takes about 100 MiB for a
-// busy week. Prefer Open. Packs are read with ctx, also later. Error kind: NotFound: the store has
-// no history of the volume.
+// busy week. Prefer Open. Packs are read with ctx, also later. Error kind: NotFound (the store has
+// no history of the volume).
 func Read(ctx context.Context, v Volume) (*History, error) { return NewPacks().Read(ctx, v) }
 
 // Open is like Read, but does not load the restore points of compacted runs. Each lookup then reads

@@ -37,7 +37,7 @@ func (v Volume) snapshotKey(name string) objstore.Key {
 }
 
 // SetName stores a snapshot object, replacing any that an interrupted command left behind. Error
-// kinds: those of the store.
+// kinds: any from the store.
 func (v Volume) SetName(ctx context.Context, n Named) error {
 	k := v.snapshotKey(n.Name)
 	b, err := json.Marshal(n)
@@ -94,7 +94,7 @@ func (v Volume) Names(ctx context.Context) ([]Named, error) {
 	return all, errors.Join(errs...)
 }
 
-// Name returns one snapshot. Error kinds: NotFound; Corrupt; those of the store.
+// Name returns one snapshot. Error kinds: NotFound; Corrupt; any from the store.
 func (v Volume) Name(ctx context.Context, name string) (Named, error) {
 	key := v.snapshotKey(name)
 	found, err := objstore.First(ctx, v.Store, string(key), "", 1)
@@ -107,8 +107,8 @@ func (v Volume) Name(ctx context.Context, name string) (Named, error) {
 	return v.readSnapshot(ctx, found[0])
 }
 
-// readSnapshot reads an object in the snapshot directory. Error kinds: NotFound: it was deleted, or
-// is a stray file; Corrupt; those of the store.
+// readSnapshot reads an object in the snapshot directory. Error kinds: NotFound (it was deleted, or
+// is a stray file); Corrupt; any from the store.
 func (v Volume) readSnapshot(ctx context.Context, o objstore.Object) (Named, error) {
 	n := Named{Name: strings.TrimPrefix(string(o.Key), string(v.snapshotKey("")))}
 	stray := block.Errorf(block.NotFound, "%s in %s is not a snapshot", o.Key, v.Store)
@@ -133,7 +133,7 @@ func (v Volume) readSnapshot(ctx context.Context, o objstore.Object) (Named, err
 	return Named{}, stray
 }
 
-// readJSON reads a small JSON object and decodes it into into. Error kinds: Corrupt; those of the
+// readJSON reads a small JSON object and decodes it into into. Error kinds: Corrupt; any from the
 // store.
 func (v Volume) readJSON(ctx context.Context, o objstore.Object, limit block.ByteCount, what string, into any) error {
 	b, err := v.Store.Get(ctx, o.Key, 0, min(o.Size, limit))

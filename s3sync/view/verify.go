@@ -61,7 +61,7 @@ func (l *layer) firstOf() pack.Moment {
 
 // Verify reads every pack of the history, and the packs that it needs from the volumes that it was
 // cloned or restored from. It reports faults to found and progress to read, possibly from several
-// goroutines. Error kinds: those of the store.
+// goroutines. Error kinds: any from the store.
 func (h *History) Verify(ctx context.Context, read func(block.ByteCount), found func(Fault)) error {
 	for _, f := range []Fault{h.fallback, h.lost} {
 		if f.Err != nil {

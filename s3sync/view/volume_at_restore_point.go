@@ -26,7 +26,7 @@ type View struct {
 }
 
 // View returns the volume as of a restore point of this history. It also reads the history of the
-// point's origin. Error kinds: those of the store; NotFound: the point or its origin is gone.
+// point's origin. Error kinds: any from the store; NotFound (the point or its origin is gone).
 func (h *History) View(m pack.Moment) (*View, error) {
 	if _, err := h.Resolve(m.Number, m.Time, m.LSN); err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (v *View) Groups() ([]block.PGIndex, error) {
 
 // Group reads all data of a group in bulk. It passes each block to visit once, in no particular
 // order and from one goroutine at a time. All other blocks are zeroes. visit must not modify or
-// retain the data. Error kinds: those of the store and of visit; Corrupt, naming the pack.
+// retain the data. Error kinds: any from the store and visit; Corrupt, naming the pack.
 func (v *View) Group(g block.PGIndex, visit func(first block.Index, data []byte) error) error {
 	var jobs []packread.Job
 	err := v.find(g, (*file).tableInBulk, func(t *table, wants []pack.Want) {

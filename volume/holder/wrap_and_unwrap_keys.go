@@ -208,7 +208,7 @@ func Remove(v *metadata.Volume, which string) (*metadata.Keys, error) {
 // If rewrite is set, existing data is to be re-encrypted, after which the old keys are dropped. A
 // rewrite that was requested earlier continues with the new key.
 //
-// Error kinds: those of Holder; NotFound (a passphrase is missing); NoSpace (too many data keys).
+// Error kinds: any from Holder; NotFound (a passphrase is missing); NoSpace (too many data keys).
 func Renew(ctx context.Context, v *metadata.Volume, keys []block.DataKey, secrets []Holder, rewrite bool) (*metadata.Keys, error) {
 	next := keys[len(keys)-1].Number + 1
 	for slices.Contains(v.Keys.Numbers, next) {
@@ -261,7 +261,7 @@ type LeftOut struct {
 // error, unless gone is set: v was permanently deleted, so the operator can no longer remove that
 // holder from v, and it is left out too.
 //
-// Error kinds: those of Holder; Mismatch (a holder was added without knowledge of the keys).
+// Error kinds: any from Holder; Mismatch (a holder was added without knowledge of the keys).
 func Inherit(ctx context.Context, to block.VolumeID, v *metadata.Volume, keys []block.DataKey, secrets []Holder, gone bool) (*metadata.Keys, []LeftOut, error) {
 	return InheritFor(ctx, to, Unlocked{v, keys}, Unlocked{v, keys}, secrets, gone)
 }

@@ -228,7 +228,7 @@ func (a *Agent) moveOrigin(ctx context.Context, s objstore.Store, r *record.Reco
 // Claim makes this cluster the owner of a backup store that another cluster has also used (K30). It
 // returns the backup state before and after. Gateways then check every backup, and upload a volume
 // again if the other cluster has written to its backup. Error kinds: Held (the other cluster is
-// still writing), Version, Invalid, and those of the store.
+// still writing), Version, Invalid, and any from the store.
 func (a *Agent) Claim(ctx context.Context) (before, after record.Cluster, err error) {
 	p, err := a.usablePlan()
 	if err != nil {

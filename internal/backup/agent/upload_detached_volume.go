@@ -92,8 +92,8 @@ func (a *Agent) classifyOpenError(ctx context.Context, id block.VolumeID, failur
 	return failure
 }
 
-// WhileOpen opens a detached volume for a command, so that its backup continues, and runs f.
-// Error kinds: Held: the volume is in use, or the store is in conflict; Invalid; those of the store.
+// WhileOpen opens a detached volume for a command, so that its backup continues, and runs f. Error
+// kinds: Held (the volume is in use, or the store is in conflict); Invalid; any from the store.
 func (a *Agent) WhileOpen(ctx context.Context, volumes Volumes, v metadata.Volume, f func() error) error {
 	if _, err := a.checkMayWrite(ctx, v); err != nil {
 		return err
@@ -138,8 +138,8 @@ type Flushed struct {
 	Pending bool
 }
 
-// Flush uploads what the backup of a detached volume lacks, and repairs it. With reset it uploads the
-// whole volume again (K39). Error kinds: those of WhileOpen; Version.
+// Flush uploads what the backup of a detached volume lacks, and repairs it. With reset it uploads
+// the whole volume again (K39). Error kinds: any from WhileOpen; Version.
 func (a *Agent) Flush(ctx context.Context, volumes Volumes, v metadata.Volume, reset bool) (done Flushed, err error) {
 	c, err := a.checkMayWrite(ctx, v)
 	if err != nil {
@@ -183,7 +183,7 @@ const (
 // awaitSaved waits until the backup store has all writes of an open volume, and returns the
 // upload's last status. Even with no data queued, it keeps waiting while incomplete returns true
 // for the store's address. It fails after stall without progress, unless stall is 0. Error kinds:
-// Unavailable, Closed (the upload has ended), and those of the store.
+// Unavailable, Closed (the upload has ended), and any from the store.
 func awaitSaved(ctx context.Context, c clock.Clock, uploads func() []upload.Status, id block.VolumeID,
 	stall time.Duration, incomplete func(address string) bool) (upload.Status, error) {
 	var last upload.Status

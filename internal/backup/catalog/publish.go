@@ -36,7 +36,7 @@ const publishConcurrency = 8
 // volume that fails does not block the others.
 //
 // s must be the store of generation g. The caller must have checked that s is mounted (K25) and
-// owned by the cluster (K30). Error kinds: Stale (g is outdated), and those of the store.
+// owned by the cluster (K30). Error kinds: Stale (g is outdated), and any from the store.
 func Publish(ctx context.Context, c Cluster, s objstore.Store, g record.Generation) error {
 	for {
 		p, err := c.Publication(ctx)
@@ -277,8 +277,8 @@ func putAccess(ctx context.Context, at view.Volume, a *metadata.Access) error {
 	return at.SetAccess(ctx, list)
 }
 
-// PutKeys stores a volume's wrapped keys (E8). k may be nil. Error kind: NotFound: the store has nothing
-// of the volume.
+// PutKeys stores a volume's wrapped keys (E8). k may be nil. Error kind: NotFound (the store has
+// nothing of the volume).
 func PutKeys(ctx context.Context, at view.Volume, k *metadata.Keys) error {
 	if k == nil {
 		return nil

@@ -147,8 +147,8 @@ func (s series) get(ctx context.Context, o stored, into any) error {
 	return json.Unmarshal(data, into)
 }
 
-// Read returns a cluster's newest readable catalog. Error kinds: NotFound: it has none; Corrupt: all are
-// unreadable; those of the store.
+// Read returns a cluster's newest readable catalog. Error kinds: NotFound (it has none); Corrupt
+// (all are unreadable); any from the store.
 func Read(ctx context.Context, s objstore.Store, cluster block.ClusterID) (*Catalog, error) {
 	c, skipped, err := newest[Catalog](ctx, catalogs(s, cluster))
 	if err == nil {

@@ -135,9 +135,9 @@ type Env struct {
 }
 
 // Detached compacts the backup of a volume that no gateway serves, until nothing is left to do.
-// writer must be a new random number. Error kinds: Held: the volume is attached, or another cluster
-// uses the store; Behind: the backup must be checked first; Fenced: the volume was attached
-// meanwhile; those of Compactor.Step.
+// writer must be a new random number. Error kinds: Held (the volume is attached, or another cluster
+// uses the store); Behind (the backup must be checked first); Fenced (the volume was attached
+// meanwhile); any from Compactor.Step.
 func Detached(ctx context.Context, env Env, id block.VolumeID, writer record.Writer) error {
 	cluster, err := env.Confirm(ctx, env.Store)
 	if err != nil {

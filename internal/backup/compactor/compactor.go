@@ -104,9 +104,9 @@ type step struct {
 }
 
 // Step deletes the replaced objects that are due, and does the most urgent compaction. It reports
-// whether there may be more to do. Error kinds: those of the store and the cluster; Fenced: another
-// compactor has taken over; Corrupt or NotFound: an object or its block table is unreadable, so the
-// volume must be uploaded again in full.
+// whether there may be more to do. Error kinds: any from the store and the cluster; Fenced (another
+// compactor has taken over); Corrupt or NotFound (an object or its block table is unreadable, so
+// the volume must be uploaded again in full).
 func (c *Compactor) Step(ctx context.Context) (more bool, err error) {
 	defer func() {
 		if c.scope.Release(); !more {

@@ -43,7 +43,7 @@ func New(records *client.Client, c clock.Clock) *Checker {
 // Volume checks that a volume's backup is intact, reports the result to the metadata service, and
 // returns that service's updated record of the backup. After a switch to another store, the first
 // check makes the record match that store. If content is set, it also reads all data. Damage is a
-// result, not an error. Error kinds: Stale, Unavailable, and those of the store.
+// result, not an error. Error kinds: Stale, Unavailable, and any from the store.
 func (c *Checker) Volume(ctx context.Context, s objstore.Store, id block.VolumeID, content bool) (r record.Record, err error) {
 	if content {
 		if err := c.content(ctx, s, id); err != nil {

@@ -147,7 +147,7 @@ func (s *Scheduler) Confirmed(env *Env, g record.Generation, t record.Token) {
 }
 
 // MayAcquire checks whether a process other than the volume's gateway may compact its backup. It
-// may not while the gateway may be uploading. Error kinds: Held, and those of NeedToken.
+// may not while the gateway may be uploading. Error kinds: Held, and any from NeedToken.
 func (s *Scheduler) MayAcquire(env *Env, id block.VolumeID) error {
 	if e := env.Ledger.entries[id]; e != nil && s.inUse(env, e) {
 		return block.Errorf(block.Held, "volume %s is attached, so only its gateway may compact its backup", e.label())

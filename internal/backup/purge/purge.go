@@ -38,7 +38,7 @@ var errFinished = errors.New("the deletion has finished")
 
 // Backup deletes a volume's backup. It commits the deletion through Raft, notes it in the store,
 // removes the objects, and drops the backup record. If why is record.Automatic, it only resumes a
-// deletion that is already committed. It returns how many objects it removed. Error kinds: those of
+// deletion that is already committed. It returns how many objects it removed. Error kinds: any from
 // [client.Client.BeginDelete], [storeowner.Gate.Confirm] and the store.
 func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion) (int, error) {
 	c, err := env.Gate.Confirm(ctx, env.Store)

@@ -145,7 +145,7 @@ func (c *Client) checkOwn(ctx context.Context, p Point, atEnd bool) (Point, erro
 
 // commit has the metadata service record that the backup is stored up to restore point p, so that
 // the volume's next gateway cannot discard p (K32). It returns the backup's record, or nil if there
-// is none. Error kind: Behind: p cannot be committed.
+// is none. Error kind: Behind (p cannot be committed).
 func (c *Client) commit(ctx context.Context, p Point) (*tracked, error) {
 	r, err := c.recordOf(ctx, p.At)
 	if err != nil || r == nil || r.covers(p.Moment) || r.Deletion != record.NotDeleting { // a deletion blocks pins anyway

@@ -66,8 +66,8 @@ func OwnershipError(c record.Cluster) error {
 
 // Confirm returns nil if the cluster owns s, and so may begin uploads and delete objects now. It
 // checks by writing an ownership token, unless that was done recently. Below cluster version
-// record.Level it always succeeds. Error kinds: Held (see OwnershipError); Stale: s is not the
-// cluster's store; those of the store.
+// record.Level it always succeeds. Error kinds: Held (see OwnershipError); Stale (s is not the
+// cluster's store); any from the store.
 func (g *Gate) Confirm(ctx context.Context, s objstore.Store) (record.Cluster, error) {
 	settled := func(c record.Cluster) bool { return c.Fresh || c.Ownership != record.Owned }
 	c, err := g.read(ctx, s)

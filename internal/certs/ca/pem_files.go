@@ -73,7 +73,7 @@ func readKey(path string) (*ecdsa.PrivateKey, error) {
 	return ours, nil
 }
 
-// readCertificate reads the first certificate in a file. Error kinds: Invalid, and those of
+// readCertificate reads the first certificate in a file. Error kinds: Invalid, and any from
 // readFile.
 func readCertificate(path string) (*x509.Certificate, error) {
 	all, err := readCertificates(path)

@@ -52,7 +52,7 @@ func newLeaderCheck(ask func(raft.Server, uint64) error, start func(func())) *le
 // confirm checks that a majority of the voters among servers accepts self as leader in term. The
 // caller must verify that self leads in term both before and after the call, because concurrent
 // checks share heartbeats, and a reply may be to a heartbeat of another term. Error kind:
-// Unavailable: no majority accepts self, or ctx is done first.
+// Unavailable (no majority accepts self, or ctx is done first).
 func (c *leaderCheck) confirm(ctx context.Context, servers []raft.Server, self metadata.MemberID, term uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

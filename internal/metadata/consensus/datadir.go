@@ -58,8 +58,8 @@ type dataDir struct {
 	lock *os.File
 }
 
-// openDataDir creates the directory if necessary, and locks it. Error kind: Held: another process is
-// using it.
+// openDataDir creates the directory if necessary, and locks it. Error kind: Held (another process
+// is using it).
 func openDataDir(dir string) (*dataDir, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, block.Wrap(block.Invalid, err, "cannot create metadata directory %s", dir)
@@ -84,7 +84,7 @@ func (d *dataDir) close() error {
 func (d *dataDir) path(name string) string { return filepath.Join(d.dir, name) }
 
 // read returns the directory's identity. found is false for a new directory. Error kinds: Version;
-// Mismatch: it belongs to another member, or is not a metadata directory; Corrupt.
+// Mismatch (it belongs to another member, or is not a metadata directory); Corrupt.
 func (d *dataDir) read(member metadata.MemberID) (id identity, found bool, err error) {
 	b, err := os.ReadFile(d.path(identityFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -73,7 +73,7 @@ type recovery struct {
 }
 
 // run performs the recovery if the configuration asks for it and the directory needs it. Error
-// kinds: Held: another member is alive; Mismatch; Corrupt.
+// kinds: Held (another member is alive); Mismatch; Corrupt.
 func (rc *recovery) run(ctx context.Context) error {
 	if !rc.cfg.Alone && rc.cfg.AcceptOlder == nil {
 		return nil
@@ -150,7 +150,7 @@ func (rc *recovery) recoverExisting(ctx context.Context) error {
 
 // checkNewest verifies that no daemon or client has seen a committed Raft position beyond the end
 // of the directory's log. It must precede the forced recovery, which jumps to a much higher
-// position and would hide the missing entries. Error kinds: Corrupt; those of takeInventory.
+// position and would hide the missing entries. Error kinds: Corrupt; any from takeInventory.
 func (rc *recovery) checkNewest(ctx context.Context, end metadata.Position, whole bool) error {
 	if !whole {
 		return block.Errorf(block.Corrupt,

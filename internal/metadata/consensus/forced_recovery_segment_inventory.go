@@ -123,7 +123,7 @@ func daemonOf(req any) block.NodeID {
 }
 
 // recordCall records the Raft position that a caller reports, and returns the header for the reply.
-// Error kind: Unavailable: the call comes from another cluster.
+// Error kind: Unavailable (the call comes from another cluster).
 func (inv *inventory) recordCall(reported metadata.Heading, daemon block.NodeID) (metadata.Heading, error) {
 	inv.mu.Lock()
 	defer inv.mu.Unlock()

@@ -83,7 +83,7 @@ type API interface {
 }
 
 // New returns a member that has not started, and has no resources yet. Error kinds: Invalid;
-// Mismatch: the certificate is not this member's.
+// Mismatch (the certificate is not this member's).
 func New(cfg Config) (*Node, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -240,7 +240,7 @@ func (n *Node) RaftAddr() string { return n.stream.Addr().String() }
 func (n *Node) Cluster() block.ClusterID { return n.id.cluster }
 
 // Ready returns nil if this member is the serving leader, or is a voter that knows the leader.
-// Error kinds: Unavailable; those of Err.
+// Error kinds: Unavailable; any from Err.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return err
@@ -262,7 +262,7 @@ func (n *Node) IsNew() bool { return !n.wasMember && !n.id.Bootstrapped }
 
 const readyPoll = 5 * time.Millisecond
 
-// AwaitReady waits until Ready returns nil. Error kinds: Unavailable: ctx is done; those of Err.
+// AwaitReady waits until Ready returns nil. Error kinds: Unavailable (ctx is done); any from Err.
 func (n *Node) AwaitReady(ctx context.Context) error {
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
@@ -333,7 +333,7 @@ const (
 //
 // If the disk hangs, Close gives up after closeTimeout, and the process should then exit. The
 // directory stays locked until the process exits or the disk recovers, because Raft may still write
-// to it. Error kind: Unavailable: Close gave up.
+// to it. Error kind: Unavailable (Close gave up).
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		ended := make(chan error, 1)

@@ -47,8 +47,8 @@ func newLocalState(store raft.StableStore, d *dataDir, log *slog.Logger) *localS
 	return &localState{store: store, dir: d.dir, log: log}
 }
 
-// load loads what earlier runs have persisted. Error kind: Mismatch: the member was once the leader
-// without having all committed entries, so the directory must not be used again.
+// load loads what earlier runs have persisted. Error kind: Mismatch (the member was once the leader
+// without having all committed entries, so the directory must not be used again).
 func (s *localState) load(alone bool) error {
 	s.applied.Store(s.get(appliedKey))
 	if !alone && s.get(aloneKey) != 0 {

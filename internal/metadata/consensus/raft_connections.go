@@ -251,7 +251,7 @@ func (s *stream) answerHello(c net.Conn) error {
 }
 
 // dial connects to a Raft address and returns the id of the member that answered. Error kinds:
-// Unavailable; Mismatch: the peer is another program or a member of another cluster (trap T27);
+// Unavailable; Mismatch if the peer is another program or a member of another cluster (trap T27);
 // Version.
 func (s *stream) dial(to string, timeout time.Duration) (net.Conn, metadata.MemberID, error) {
 	c, err := net.DialTimeout("tcp", to, timeout)
@@ -342,7 +342,7 @@ func (a *authenticator) apiCredentials() credentials.TransportCredentials {
 }
 
 // acceptMember authenticates a connection to the Raft port, which only members may use. Error
-// kinds: those of certs.Peers.Take.
+// kinds: any from certs.Peers.Take.
 func (a *authenticator) acceptMember(c net.Conn) (net.Conn, error) {
 	s, peerID, err := tlsconn.AcceptBlocking(a.peers, c, a.turns)
 	if err == nil && peerID != (certs.Name{}) && peerID.Role != certs.Metadata {

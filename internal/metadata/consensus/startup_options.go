@@ -52,8 +52,8 @@ const (
 	minElection          = 50 * time.Millisecond
 )
 
-// withDefaults validates c and fills in the defaults. Error kinds: Invalid; Mismatch: the
-// certificate is not this member's.
+// withDefaults validates c and fills in the defaults. Error kinds: Invalid; Mismatch (the
+// certificate is not this member's).
 func (c Config) withDefaults() (Config, error) {
 	if err := block.CheckName("member", string(c.ID)); err != nil {
 		return c, err

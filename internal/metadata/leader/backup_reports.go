@@ -70,8 +70,8 @@ func (b *backupReports) list() (all []metadata.BackupTrouble) {
 
 // BeginBackup commits that the backup has been started in dir, which must be the configured
 // location. Only the first gateway to ask may create the cluster's directory there (K25). That
-// gateway may ask again, because the reply can get lost. Error kinds: Exists: another gateway asked
-// first; Invalid.
+// gateway may ask again, because the reply can get lost. Error kinds: Exists (another gateway asked
+// first); Invalid.
 func (ld *Leader) BeginBackup(ctx context.Context, gateway, dir string) error {
 	ld.beginBackupMu.Lock()
 	defer ld.beginBackupMu.Unlock()

@@ -65,8 +65,8 @@ func (ld *Leader) raiseVersion(ctx context.Context) error {
 }
 
 // checkAllSupportVersion verifies that the other members support this member's newest cluster
-// version. Error kinds: Version: a member supports only an older version; Unavailable: a member
-// does not answer.
+// version. Error kinds: Version (a member supports only an older version); Unavailable (a member
+// does not answer).
 func (ld *Leader) checkAllSupportVersion(ctx context.Context) error {
 	var asking sync.WaitGroup
 	var errs [metadata.MaxMembers]error

@@ -33,7 +33,7 @@ const (
 
 // AwaitOriginCopied waits until, in each group, a write quorum of the segment descriptors records
 // that the restored volume has copied all its data from the backup. Error kinds: NotFound; Fenced;
-// Unavailable: too few descriptors have recorded it so far.
+// Unavailable (too few descriptors have recorded it so far).
 func (ld *Leader) AwaitOriginCopied(ctx context.Context, id block.VolumeID, epoch block.VolumeEpoch) error {
 	var err error
 	ld.fsm.View(func(s *state.State) { err = s.CheckOwner(id, epoch) })

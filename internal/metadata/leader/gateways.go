@@ -145,7 +145,7 @@ func (ld *Leader) ReportGateway(ctx context.Context, r metadata.GatewayReport) e
 	return ld.recordGateway(ctx, gatewayReport{GatewayReport: r})
 }
 
-// RemoveGateway removes a gateway from the list. Error kinds: NotFound; Held: it is not down.
+// RemoveGateway removes a gateway from the list. Error kinds: NotFound; Held (it is not down).
 func (ld *Leader) RemoveGateway(ctx context.Context, id metadata.GatewayID) error {
 	all := ld.gateways()
 	switch i := slices.IndexFunc(all, func(g metadata.Gateway) bool { return g.ID == id }); {

@@ -115,7 +115,7 @@ func (ld *Leader) advanceTime(ctx context.Context, since time.Time) time.Time {
 	return now // if the commit failed, timeouts expire late, never early
 }
 
-// MaintainNode begins or ends a node's maintenance. Error kind: Held: a group needs the node.
+// MaintainNode begins or ends a node's maintenance. Error kind: Held (a group needs the node).
 func (ld *Leader) MaintainNode(ctx context.Context, req *pb.MaintainNodeRequest) error {
 	ld.maintenanceMu.Lock() // serialized, so that each check sees the previous one's result
 	defer ld.maintenanceMu.Unlock()

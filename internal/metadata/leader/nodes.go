@@ -76,7 +76,7 @@ func (ld *Leader) precedingSession(r metadata.NodeRegistration) (session []byte)
 // checkPast compares a known node's registration with its earlier reports, to detect a rolled-back
 // or cloned disk (D2, D4). It returns a nil reply if the node may register. A daemon older than
 // cluster version 5 passes here: only its boot number (its count of starts) is checked, later.
-// Error kinds: those of State.Past; Unavailable: another process is running as the node.
+// Error kinds: any from State.Past; Unavailable (another process is running as the node).
 func (ld *Leader) checkPast(ctx context.Context, r metadata.NodeRegistration) (*pb.RegisterNodeReply, error) {
 	if r.Level == 0 {
 		return nil, nil

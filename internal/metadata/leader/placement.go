@@ -61,7 +61,7 @@ func (p *pendingPlacements) end(in map[block.NodeID]int, chosen []block.NodeID) 
 }
 
 // PlaceGroup returns a group, first choosing nodes for its copies if it has none yet. Error kind:
-// Stale: the nodes changed after they were chosen.
+// Stale (the nodes changed after they were chosen).
 func (ld *Leader) PlaceGroup(ctx context.Context, id block.VolumeID, epoch block.VolumeEpoch, index block.PGIndex) (pg metadata.PGConfig, err error) {
 	var placed bool
 	var quorum metadata.Quorum
@@ -168,7 +168,7 @@ func (ld *Leader) PlaceAgain(ctx context.Context, id block.VolumeID, req *pb.Ens
 }
 
 // BeginReplace proposes to replace one of a group's segments, based on the current group and nodes.
-// Error kind: Stale: the group or the nodes changed before the command was applied.
+// Error kind: Stale (the group or the nodes changed before the command was applied).
 func (ld *Leader) BeginReplace(ctx context.Context, req *pb.ReplaceSegmentRequest, joining block.SegmentID) (consensus.Applied, error) {
 	v, pg, err := ld.Group(req.GetVolume(), block.PGIndex(req.GetPg()))
 	if err != nil {

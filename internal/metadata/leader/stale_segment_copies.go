@@ -99,8 +99,8 @@ func (m *memory) segmentReports(id block.NodeID) (reports []metadata.SegmentRepo
 	return h.last.Segments, h.last.Comparing
 }
 
-// dropLostCopies makes a group continue without copies that are permanently lost (R30). Error kinds: Held:
-// one of them is up; Version.
+// dropLostCopies makes a group continue without copies that are permanently lost (R30). Error
+// kinds: Held (one of them is up); Version.
 func (ld *Leader) dropLostCopies(ctx context.Context, pg *metadata.PGConfig, req *pb.TrustGroupRequest) error {
 	if level := ld.fsm.Level(); level < state.GiveUpLevel {
 		return block.Errorf(block.Version,

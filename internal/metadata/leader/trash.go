@@ -101,7 +101,7 @@ func (ld *Leader) trashOn(id block.NodeID) (names []string) {
 	return names
 }
 
-// purge purges a volume from the trash. Error kind: Stale: it was opened or undeleted meanwhile.
+// purge purges a volume from the trash. Error kind: Stale (it was opened or undeleted meanwhile).
 func (ld *Leader) purge(ctx context.Context, v metadata.Volume, why string) error {
 	_, err := ld.raft.Propose(ctx, &pb.Command{Event: NewEvent(metadata.EventVolumePurged, "volume "+v.Name, "was purged from the trash: %s", why),
 		Body: &pb.Command_DeleteVolume{DeleteVolume: &pb.DeleteVolume{

@@ -41,8 +41,8 @@ type backupView struct {
 	state *state.State
 }
 
-// viewBackup calls fn with the scheduler and the state. Error kinds: Version: the cluster has no
-// backup records; those of fn.
+// viewBackup calls fn with the scheduler and the state. Error kinds: Version (the cluster has no
+// backup records); any from fn.
 func (ld *Leader) viewBackup(fn func(backupView) error) (err error) {
 	s := &ld.mem.schedule
 	s.mu.Lock()

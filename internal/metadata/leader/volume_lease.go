@@ -174,7 +174,7 @@ func (m *memory) checkHeld(v metadata.Volume, from requester, asked grantSeq, ma
 // that read returns. asked is the value of grantSeq when the request arrived. A live owner renews
 // within one renewal interval, and a dead owner's lease expires. An owner without clients gets one
 // and a half lease durations to close the volume, which is less than the timeout of one call
-// attempt. Error kinds: Held; those of read.
+// attempt. Error kinds: Held; any from read.
 func (m *memory) awaitFree(ctx context.Context, from requester, asked grantSeq, read func() (metadata.Volume, error)) (metadata.Volume, error) {
 	for began := m.clock.Now(); ; {
 		v, err := read()

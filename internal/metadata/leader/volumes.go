@@ -59,8 +59,8 @@ func (ld *Leader) Resize(ctx context.Context, v metadata.Volume, to block.ByteCo
 	return r.Volume, err
 }
 
-// WhileDetached calls propose for a volume that no gateway has open. With force, the volume may be open.
-// It retries if the volume was opened meanwhile. Error kinds: those of propose; Held.
+// WhileDetached calls propose for a volume that no gateway has open. With force, the volume may be
+// open. It retries if the volume was opened meanwhile. Error kinds: any from propose; Held.
 func (ld *Leader) WhileDetached(ctx context.Context, nameOrID string, force bool, propose func(metadata.Volume) error) error {
 	asked := ld.mem.grantSeq()
 	read := func() (metadata.Volume, error) { return ld.Volume(nameOrID) }

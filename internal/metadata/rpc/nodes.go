@@ -130,8 +130,8 @@ func describeNodes(nodes []string) string {
 	return block.Counted(len(nodes), "node") + " are"
 }
 
-// checkMayReplace returns an error unless a node may be declared lost. Error kinds: NotFound; Held: the
-// node is alive; Invalid.
+// checkMayReplace returns an error unless a node may be declared lost. Error kinds: NotFound; Held
+// (the node is alive); Invalid.
 func checkMayReplace(nodes []metadata.Node, id, to block.NodeID) error {
 	find := func(id block.NodeID) *metadata.Node {
 		i := slices.IndexFunc(nodes, func(n metadata.Node) bool { return n.ID == id })
@@ -157,7 +157,7 @@ func checkMayReplace(nodes []metadata.Node, id, to block.NodeID) error {
 }
 
 // replaceZone declares a zone permanently lost, so that all its copies are rebuilt in other zones.
-// Error kinds: Invalid; NotFound; Held: one of its nodes is alive.
+// Error kinds: Invalid; NotFound; Held (one of its nodes is alive).
 func (s *Server) replaceZone(ctx context.Context, req *pb.ReplaceNodesRequest, nodes []metadata.Node) (*pb.ReplaceNodesReply, error) {
 	zone := block.Zone(req.GetZone())
 	if len(req.GetNodes()) > 0 || req.GetTo() != "" {
