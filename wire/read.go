@@ -13,12 +13,11 @@ const MaxMapRuns = 4096
 // MaxReadBlocks limits the size of one READ, so that its reply fits in MaxPayload.
 const MaxReadBlocks = block.Count(MaxPayload / block.Size)
 
-// A daemon batches short READs, of fewer than LongRead blocks (64 KiB), that arrive together. A
-// batch holds up to ReadBatch reads (R32). Gateways rely on this only to estimate latencies.
-const (
-	LongRead  block.Count = 16
-	ReadBatch             = 64
-)
+// LongRead is the size (64 KiB) below which a daemon batches READs that arrive together (R32).
+const LongRead block.Count = 16
+
+// ReadBatch is the most reads in a batch. Gateways rely on it only to estimate latencies.
+const ReadBatch = 64
 
 // Read asks for blocks as of an LSN (rule R11). MAP has the same shape and
 // may span a whole protection group.

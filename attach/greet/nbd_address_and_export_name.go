@@ -101,7 +101,7 @@ type Name struct {
 	Growing bool
 }
 
-// NewAttachment, as the attachment ID in an export name, asks the gateway to assign an ID. The
+// NewAttachment is the attachment ID in an export name that asks the gateway to assign one. The
 // gateway replies in NBD_INFO_NAME with the export name to use for reconnects.
 const NewAttachment = "new"
 

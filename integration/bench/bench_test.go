@@ -246,9 +246,9 @@ func TestParseProfile(t *testing.T) {
 }
 
 func TestBusiestGoroutineSetsTheCeiling(t *testing.T) {
-	in := func(name string, ms time.Duration) sample {
+	in := func(name string, ms int) sample {
 		g := serialGoroutines[slices.IndexFunc(serialGoroutines, func(g goroutine) bool { return g.name == name })]
-		return sample{functions: []string{"leaf", modulePath + g.function}, cpu: ms * time.Millisecond}
+		return sample{functions: []string{"leaf", modulePath + g.function}, cpu: time.Duration(ms) * time.Millisecond}
 	}
 	gateway := profile{in("NBD reader", 500), in("sender", 800), {cpu: 100 * time.Millisecond}}
 	daemons := []profile{{in("daemon reader", 100)}, {in("daemon reader", 200)}, {in("daemon reader", 100)}}
