@@ -362,8 +362,8 @@ type Status struct {
 	// Gateways and Patience are the helper process's gateway list and I/O timeout.
 	Gateways []greet.Address `json:"gateways"`
 	Patience time.Duration   `json:"patience"`
-	// Outdated is set if another client wrote to the volume while this one had no gateway, so that
-	// the device was disconnected (A12). The device exists until nothing uses it.
+	// Outdated is set if the device was disconnected because another client wrote to the volume while
+	// this machine had no gateway (A12). The device exists until nothing uses it.
 	Outdated bool `json:"outdated"`
 }
 

@@ -289,7 +289,7 @@ func trustAllVolumes(ctx context.Context, c *cli.Context, m *metadata.Client) er
 }
 
 // trustGroups forces recovery of each protection group that needs it, from its best copy. total
-// counts all of the volume's groups. If some fail, sum covers the others.
+// counts all of the volume's groups. If some recoveries fail, sum covers the successful ones.
 func (r *forcedRecovery) trustGroups(ctx context.Context) (sum trustSummary, total int, err error) {
 	groups, err := r.m.AllPGs(ctx, r.volume.ID.String(), 0)
 	if err != nil {

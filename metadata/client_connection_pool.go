@@ -52,9 +52,9 @@ type pool struct {
 type route struct{ addr, via string }
 
 const (
-	// hungPenalty is how long a member that left a call unanswered is tried only after all the
-	// others. A call to a hung member wastes seconds. If that member was the leader, the others
-	// elect a new one, so calls have to go to them anyway.
+	// hungPenalty is how long a member that left a call unanswered is tried only after all other
+	// members. A call to a hung member wastes seconds. If the hung member was the leader, the other
+	// members elect a new leader, so calls have to go to them anyway.
 	hungPenalty = 30 * time.Second
 	// staleLeaderWindow is how long other members may keep naming a hung member as their leader.
 	staleLeaderWindow = 3 * time.Second
@@ -93,8 +93,8 @@ func (p *pool) routeLocked() route { return route{p.mu.known[p.mu.current], p.mu
 func (p *pool) moveLocked(member int, via string) { p.mu.current, p.mu.via = member, via }
 
 // directAgainLocked reports whether calls to addr can stop using a relay, because the direct
-// connection is up again. It first waits out hungPenalty: a connection whose packets are dropped
-// looks ready until its keepalive fails, which takes less time than that.
+// connection is up again. It returns false for hungPenalty after a call hung: a connection whose
+// packets are dropped looks ready until its keepalive fails, which happens within hungPenalty.
 func (p *pool) directAgainLocked(addr string) bool {
 	conn := p.mu.conns[route{addr: addr}]
 	if conn == nil || p.hungLocked(addr, hungPenalty) {
@@ -207,9 +207,9 @@ func (p *pool) nextLocked() {
 	p.moveLocked((p.mu.current+1)%all, "")
 }
 
-// markFailed records that a route did not reach the leader. Later calls go to the address leader if
-// it is not empty, and otherwise to the next member. markFailed does nothing if a concurrent call
-// has already changed the route.
+// markFailed records that a route did not reach the leader. Later calls go to the address in the
+// argument leader or, if leader is empty, to the next member. markFailed does nothing if a
+// concurrent call has already changed the route.
 func (p *pool) markFailed(to route, leader string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

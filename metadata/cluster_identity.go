@@ -283,7 +283,8 @@ func (l *link) LogEnd(ctx context.Context) (end Position, leads bool, err error)
 
 const (
 	// identifyTimeout limits how long a new client waits to learn the cluster at each of its
-	// addresses. identifyGrace limits how long it waits for the others after the first answer.
+	// addresses. Once one address has answered, identifyGrace limits the wait for the remaining
+	// addresses.
 	identifyTimeout = time.Second
 	identifyGrace   = 300 * time.Millisecond
 )

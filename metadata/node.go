@@ -67,7 +67,7 @@ type NodeRegistration struct {
 	Machine string
 	// Former lists the session ids of earlier starts from this data directory, back to at least the
 	// last start that the service admitted. The service thus recognizes a diverged copy of the
-	// directory, which would list different ones.
+	// directory, which would list different ids.
 	Former []Session
 }
 

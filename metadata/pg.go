@@ -222,7 +222,7 @@ type Repair struct {
 	Moving int // how many of them are being rebuilt elsewhere now
 	// Kept is set if the copies are not being moved off the node. The field In is the time left until
 	// the node is declared lost. The field Why tells the operator what prevents rebuilding the copies
-	// elsewhere, at that time or at all. It puts commands in backquotes, as for NewProblem.
+	// elsewhere, at that time or at all. Commands in Why are in backquotes, as for NewProblem.
 	Kept bool
 	In   time.Duration
 	Why  string

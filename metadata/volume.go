@@ -67,7 +67,7 @@ type VolumeSpec struct {
 	// grow.
 	MaxSize block.ByteCount
 	Owner   Owner // whose quota it counts against (H26); may be empty
-	// Replaces is the volume that this one is about to replace, as in a rollback; zero if none.
+	// Replaces is the volume that the new volume is about to replace, as in a rollback; zero if none.
 	// If both have the same owner, only the growth is checked against the quota.
 	Replaces block.VolumeID
 	// Access is the new volume's access list. It is ignored if the volume is created from a volume
@@ -271,8 +271,8 @@ type OpenRequest struct {
 	// Client is the name of the client that wants the volume, if it has given one. If the volume's
 	// current gateway serves no other client, the volume can be opened without Takeover (A7).
 	Client string
-	// Caller is the identity of the client that wants the volume. It decides which connected clients
-	// this one may displace (L15). It may be nil.
+	// Caller is the identity of the client that wants the volume, or nil. It determines which
+	// connected clients that client may displace (L15).
 	Caller *Served
 	// Unattended is set if the volume is opened for background work, such as its backup, and not
 	// for a client. Any client may take it over.

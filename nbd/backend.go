@@ -51,7 +51,7 @@ type Backend interface {
 }
 
 // Device is one connection's handle to an open export. A request that has completed on one
-// connection must be visible to all the others (NBD_FLAG_CAN_MULTI_CONN).
+// connection must be visible on all other connections (NBD_FLAG_CAN_MULTI_CONN).
 type Device interface {
 	// Submit starts r, and returns without waiting for it to complete. It may block for
 	// back-pressure, in which case it must check r.HungUp while waiting and afterwards. The device

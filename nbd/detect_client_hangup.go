@@ -39,8 +39,8 @@ func rawConn(nc net.Conn) syscall.RawConn {
 }
 
 // hungUp reports whether the client has closed the connection, even if unread requests precede the
-// close. It is called only after a request has waited, so it also notes the time of that wait. A
-// newer connection uses that to judge whether this one has been drained (priorConn.done).
+// close. It is called only after a request has waited, so it also records the time of the wait,
+// from which a newer connection judges whether c has been drained (priorConn.done).
 func (c *conn) hungUp() bool {
 	c.waitedAt.Store(int64(time.Since(c.accepted)))
 	if mutant.On(mutant.DeadConnectionWrites) {

@@ -77,8 +77,8 @@ func (f *pullProgress) report(now time.Time) (r PullReport) {
 	return r
 }
 
-// pull starts fetching a segment's missing records up to upTo from its peers, unless that is under
-// way. A gateway that asks for this passes donor, a peer that has those records, and notify, which
+// pull starts fetching a segment's missing records up to upTo from its peers, unless a fetch is
+// under way. If a gateway asked for the fetch, donor is a peer that has those records, and notify
 // reports progress to the gateway. Otherwise both are nil.
 func (x *peerTraffic) pull(h *replica, upTo block.LSN, donor *wireclient.Peer, notify func()) {
 	if !h.catchingUp.CompareAndSwap(false, true) {

@@ -107,9 +107,9 @@ func (d *disk) check() {
 	}
 }
 
-// checkFlush fails the disk if a flush hangs, so that gateways learn that it is dead rather than
-// slow. If the daemon itself was paused, it waits for one more check. The flush may have finished
-// long ago, while the goroutine that waits for it has not yet run.
+// checkFlush fails the disk if a flush hangs, so that gateways learn that the disk is dead rather
+// than slow. If the daemon itself was paused, the decision waits for the next check: the flush may
+// have finished long ago, but the goroutine that waits for it may not have run yet.
 func (d *disk) checkFlush() {
 	now := d.cfg.Clock.Now()
 	late := now.Sub(d.lastFlushCheck) > 4*watchEvery
@@ -248,8 +248,8 @@ const (
 	// writes should then wait for it (B5), not fail.
 	shortageGrace = 3 * time.Second
 	// A disk that ran out of space counts as having room again once 1/freeSpaceDivisor of its capacity
-	// is free. One free log file for client writes is also enough, because garbage collection frees no
-	// more than that while there are no writes.
+	// is free. One free log file for client writes is also enough, because garbage collection frees
+	// only one such file while there are no writes.
 	freeSpaceDivisor = 64
 )
 

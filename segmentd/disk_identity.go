@@ -39,9 +39,9 @@ type Identity struct {
 
 	ClusterText string `json:"cluster"` // empty until the first registration
 	DiskText    string `json:"disk"`
-	// Start is a random id for this run of the daemon, and Former holds those of earlier runs. The
-	// metadata service remembers the last one that it admitted. A directory that lacks that id is an
-	// outdated copy, and is treated as stale.
+	// Start is a random id for this run of the daemon, and Former holds the ids of earlier runs. The
+	// metadata service remembers the id of the last run that it admitted. A directory that lacks that
+	// id is an outdated copy, and is treated as stale.
 	Start      StartID   `json:"-"`
 	Former     []StartID `json:"-"`
 	StartTexts []string  `json:"starts,omitempty"` // Former, then Start

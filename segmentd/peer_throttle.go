@@ -22,9 +22,9 @@ const (
 	maxLoadedRate = 256 * block.MiB
 	// Repair traffic yields to clients. For each byte per second that gateways read or write, the rate
 	// limit for copying blocks drops by leafYield. The factor is large because a gateway that repair
-	// traffic slows down would otherwise look like a light load. recordYield is the factor for
-	// fetching records. It is smaller because that is more urgent: a group is one copy short while a
-	// segment lags, but not while a segment is being replaced.
+	// traffic slows down would otherwise look like a light load. recordYield, the factor for fetching
+	// records, is smaller because fetching is more urgent: a group is one copy short while a segment
+	// lags, but not while a segment is being replaced.
 	//
 	// minReceiveRate and minSendRate are the minimum rates. They are raised if necessary to copy a
 	// whole segment within hydrateWithin. The writes made during the copy must then be fetched from a

@@ -164,8 +164,8 @@ func (g *segments) reported(n int) {
 }
 
 // A segment is created when a gateway first joins it. But a partitioned gateway may join a segment
-// that has since been dropped, and re-creating that one empty would forget the writes that it
-// acknowledged. So the daemon first asks the metadata service, in its own goroutine (R28).
+// that has since been dropped, and the re-created, empty segment would lack writes that it had
+// acknowledged. So the daemon first asks the metadata service, in a separate goroutine (R28).
 
 // maxCreations limits concurrent segment creations. Any more are refused, and the gateway retries.
 const maxCreations = 4096

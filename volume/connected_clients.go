@@ -24,9 +24,9 @@ import (
 // Client describes the user of one connection to a volume.
 type Client struct {
 	Name string // the name that the client gave, or empty
-	// Attachment is a random id for one machine's use of the volume, or empty. The client presents it
-	// when it reconnects, and is refused if others have written meanwhile, because its page cache is
-	// then stale (A12). If New is set, the gateway assigns a new id.
+	// Attachment is a random id for one machine's use of the volume, or empty. A reconnecting client
+	// presents the id, and is refused if other clients have written meanwhile, because its page cache
+	// is then stale (A12). If New is set, the gateway assigns a new id.
 	Attachment string
 	New        bool
 	// Certificate is the identity in the client's certificate, or empty. Local is true if the
@@ -210,7 +210,7 @@ func (s *clientSet) alive(but string) (all []string) {
 
 // reportedNames returns the clients to report in a lease renewal, as name/attachment id. An
 // unresponsive client is listed by name alone, so that its machine can take the volume again after
-// a reboot, when it no longer has that id.
+// a reboot, which makes the machine forget the id.
 func (s *clientSet) reportedNames() (all []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -293,9 +293,9 @@ func (l attachmentList) mayReconnect(client string) bool {
 }
 
 // isWriter reports whether client may write without first revoking other machines' right to
-// reconnect. A client with an attachment id may if it has written before: the others then expect
-// its writes, as in a cluster file system. A client without an id may if the list names no
-// machines.
+// reconnect. A client with an attachment id may if it has written before, because the other
+// machines then expect its writes, as in a cluster file system. A client without an id may if the
+// list names no machines.
 func (l attachmentList) isWriter(client string, attached bool) bool {
 	if !attached {
 		return !slices.ContainsFunc(l, func(a metadata.Attachment) bool { return a.Client != "" })

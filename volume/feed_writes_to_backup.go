@@ -204,7 +204,7 @@ func (r *Records) Release() {
 const maxTakeRecords = 1024
 
 // Take returns a group's committed records with LSNs in (after, upTo] from the gateway's memory.
-// The result linked is false if they were evicted, and the result more is true if others remain.
+// The result linked is false if they were evicted, and more is true if further records remain.
 func (t *Tap) Take(i block.PGIndex, after, upTo block.LSN) (r Records, more, linked bool) {
 	r = Records{After: after, UpTo: after}
 	g := t.v.groups.get(i)

@@ -69,8 +69,9 @@ func (v *Volume) PendingBytes() block.ByteCount {
 	return block.ByteCount(max(v.pending.used.Load(), 0))
 }
 
-// incompleteGroups returns the groups that have incomplete copies, for the lease renewal. The metadata
-// service replaces a copy only if enough others are complete, and only the gateway knows which are.
+// incompleteGroups returns the groups that have incomplete copies, for the lease renewal. The
+// metadata service replaces a copy only if enough other copies are complete, and only the gateway
+// knows which copies are complete.
 func (v *Volume) incompleteGroups() *metadata.Lacking {
 	l := &metadata.Lacking{}
 	var without []metadata.GroupLack // groups that lack only the copies of a dropped zone

@@ -45,7 +45,7 @@ type unit struct {
 
 func unitOf(g block.PGIndex, b block.Index) unit { return unit{g, b - b%block.Index(unitBlocks)} }
 
-// touch asks for the unit that contains block b to be copied from the backup ahead of the others.
+// touch asks for the unit that contains block b to be copied from the backup before other units.
 func (o *origin) touch(g block.PGIndex, b block.Index) {
 	select {
 	case o.touched <- unitOf(g, b):

@@ -28,7 +28,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		open map[block.VolumeID]*sharedVolume
-		// lost holds the volumes that another gateway has taken over from this one. This gateway will not
+		// lost holds the volumes that another gateway has taken over from this gateway, which will not
 		// take them back by force (see NewManager).
 		lost map[block.VolumeID]bool
 	}
@@ -191,8 +191,8 @@ func (m *Manager) openVolume(ctx context.Context, s *sharedVolume, configure fun
 }
 
 // publish wakes the callers that wait for s to open. If another open volume has the same name, one
-// of the two was deleted or renamed. publish first asks the metadata service which, and shuts that
-// one down, so that its clients need not wait for the next lease renewal to find out.
+// of the two was deleted or renamed. publish first asks the metadata service which, and shuts the
+// outdated volume down, so that its clients need not wait for the next lease renewal to find out.
 func (m *Manager) publish(s *sharedVolume) {
 	for {
 		m.mu.Lock()
@@ -235,7 +235,7 @@ func (m *Manager) Release(v *Volume) {
 	m.tasks.Go(func() { m.closeVolume(v) }) // already shut down; Close waits for its goroutines
 }
 
-// leave removes a user of the volume. If no new user comes within linger of the last one, it is closed.
+// leave removes a user of the volume. Once the volume has had no users for linger, it is closed.
 func (m *Manager) leave(s *sharedVolume) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -120,10 +120,10 @@ func (g *group) attachMemberLocked(b *outbox, m quorum.Member, l *link) {
 
 // A group's membership can change while writes continue (R23 to R27, R29). When a lease renewal
 // reports a change, the gateway fetches the group's configuration under its own epoch (R3) and
-// passes it to the state machine. Once that finds a step safe, the gateway proposes it to the
-// metadata service: first that the new copies have all the data, then that the old quorum set is
-// dropped (R26). Every step can be repeated, so the next gateway can continue the change. The
-// volume's version is not used to detect changes, because every node restart changes it too.
+// passes it to the state machine. The gateway proposes each step to the metadata service once the
+// state machine finds the step safe: first that the new copies have all the data, then that the old
+// quorum set is dropped (R26). Every step can be repeated, so the next gateway can continue the
+// change. The volume's version cannot signal changes, because every node restart raises it too.
 
 // reconfigurer drives the membership changes of a volume's groups.
 type reconfigurer struct {

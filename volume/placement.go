@@ -90,8 +90,8 @@ func (t *groupTable) writable(i block.PGIndex) *group {
 	return nil
 }
 
-// ifPlacing queues the callback f, behind earlier ones, if the metadata service is still choosing
-// nodes for group i. Otherwise it returns the group, or nil if that does not exist.
+// ifPlacing queues f, behind earlier callbacks, if the metadata service is still choosing nodes for
+// group i. Otherwise it returns the group, or nil if the group does not exist.
 func (t *groupTable) ifPlacing(i block.PGIndex, f placedFunc) (g *group, waits bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

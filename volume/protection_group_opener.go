@@ -14,7 +14,8 @@ import (
 )
 
 // openReportInterval is how long the gateway waits for all of a volume's groups to open before it
-// reports the stuck ones. The metadata service allows no membership change until a report (R23).
+// reports the stuck groups. Until it reports, the metadata service allows no membership change
+// (R23).
 const openReportInterval = 10 * time.Second
 
 // Groups that no request has needed yet are opened in batches of openBatch, with openPause in between.

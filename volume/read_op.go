@@ -231,8 +231,8 @@ func (o *readOp) deliver(b *outbox, d *wire.Data, repair *readRepair) {
 	repair.release()
 }
 
-// finish ends the read in the state machine and reports whether the data may be returned. That requires
-// a valid read lease (R14). Without one, finish retries the read.
+// finish ends the read in the state machine and reports whether the data may be returned, which
+// requires a valid read lease (R14). Without a lease, finish retries the read.
 func (o *readOp) finish(b *outbox) bool {
 	g := o.g
 	g.mu.Lock()
@@ -315,8 +315,8 @@ func (o *readOp) staleMembership(r *wire.Refuse) bool {
 }
 
 // skipped is called when the reply to a hedged read, from the daemon on link l, was discarded
-// because another daemon replied first. It lets l be asked again, in case the other reply is bad.
-// If that reply was already rejected, skipped resends the read, because nothing else will.
+// because another daemon replied first. It allows l to be asked again, in case the first reply is
+// bad. If the first reply was already rejected, skipped resends the read, as nothing else will.
 func (o *readOp) skipped(b *outbox, l *link) {
 	o.mu.Lock()
 	o.mu.waiting--

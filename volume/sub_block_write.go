@@ -117,8 +117,8 @@ func (g *group) advanceEditsLocked() {
 	}
 }
 
-// readDone resumes a read-modify-write after its read, and then the changes that wait for it. It defers
-// the work, because it is called with the group's lock held if the read failed immediately.
+// readDone resumes a read-modify-write after its read, and then the changes queued behind it. The
+// work is deferred, because the caller holds the group's lock if the read failed immediately.
 func (g *group) readDone(i *rmw.Item, err error) {
 	g.v.jobs.add(func(b *outbox) {
 		g.mu.Lock()

@@ -67,8 +67,8 @@ type change struct {
 }
 
 // issue passes a write, zero or trim to the group's state machine, after any partial-block writes
-// that it overlaps. Until the group is open it waits here, because the state machine would not drop
-// it if its client disconnected meanwhile (D12).
+// that the change overlaps. Until the group is open the change is held back, because the state
+// machine would not drop the change if its client disconnected meanwhile (D12).
 func (g *group) issue(b *outbox, o *writeOp, c change) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -85,7 +85,7 @@ const (
 )
 
 // keyCheck finds out whether a gateway could still open its encrypted volumes (L7). Keys are
-// unwrapped only when a volume opens, so without it an expired token or a deleted key file
+// unwrapped only when a volume opens, so without this check an expired token or a deleted key file
 // would go unnoticed until the next restart or failover.
 type keyCheck struct {
 	keys    *keyring

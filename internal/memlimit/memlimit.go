@@ -33,10 +33,10 @@ func Apply() {
 	}
 }
 
-// ForIndex returns the memory limit for the index of each log store, given the number of stores
-// in this process. Zero means no limit. A third of the process's limit is left for garbage and
-// requests in flight. With a larger index the kernel would kill the daemon, and kill it again as
-// soon as it had reloaded the index.
+// ForIndex returns the memory limit for the index of each log store, given the number of stores in
+// this process. Zero means no limit. A third of the process's limit is left for garbage and
+// requests in flight. With a larger index the kernel would kill the daemon, and do so again each
+// time the restarted daemon had loaded the index.
 func ForIndex(stores int) block.ByteCount {
 	limit := debug.SetMemoryLimit(-1) // reads the limit without changing it
 	if limit == math.MaxInt64 {

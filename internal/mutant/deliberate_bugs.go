@@ -280,29 +280,31 @@ func Masked() []Mutant {
 		// count toward a quorum only once they are acknowledged in the current epoch.
 		SendIgnoresPromise,
 		AcceptAfterFence,
-		// This bug lets a new, incomplete copy count in recovery. It rarely causes harm, because fencing
-		// also needs three copies of the old quorum set, unless one is damaged.
+		// This bug lets a new, incomplete copy count in recovery. Fencing also needs three copies of the
+		// old quorum set, so the bug does harm only if one of those three is damaged.
 		UnhydratedCounts,
 		// This bug follows the wrong branch of a forked log. It does harm only if a copy is queried
 		// before the next gateway writes, since that write extends the highest branch (0 of 6,000 runs).
 		HighestChild,
-		// This bug relies on the four copies left after a zone is dropped to have all acknowledged
-		// writes. Fencing needs two of them, so it does harm only if two lag and a dropped copy is
-		// damaged.
+		// This bug assumes that the four copies left after a zone is dropped hold every acknowledged
+		// write. Fencing needs two of the four, so the bug does harm only if two of them lag and a
+		// dropped copy is damaged.
 		RecoveryTrustsSmallerSet,
 		// These membership change bugs rarely cause harm: each epoch has one writer, and the LSN that a
 		// new quorum set must reach is never below what that writer has committed.
 		SyncPointBeforeInstall,
 		OldMembershipAccepted,
 		// This bug changes membership while a volume opens. It rarely causes harm, because only the
-		// gateway finishes a change, and needs proof to do so.
+		// gateway finishes a change, and only once it has proved that finishing is safe.
 		ChangeInRecovery,
-		// This bug lets any gateway create a segment, but a fenced one never learns of new ones (R3).
+		// This bug lets any gateway create a segment, but a fenced gateway never learns of new segments
+		// (R3).
 		CreateSegmentUnchecked,
-		// This bug skips the wait for the old gateway's read lease (2.2 s). It does harm only if that
-		// gateway is partitioned off with a removed segment, and all others are fenced within that time.
+		// This bug skips the wait for the old gateway's read lease (2.2 s) after a membership change is
+		// canceled. It does harm only if that gateway can still read the removed copy, and the new
+		// gateway fences all the remaining copies before the lease expires.
 		NoWaitAfterCancel,
-		// This bug accepts any version of a block as a repair, but only the right one is ever sent.
+		// This bug accepts any version of a block as a repair, but only the right version is ever sent.
 		RepairWithWrongVersion,
 		// Harmful only if the oldest readable LSN rises just before the first record of a hydration (a
 		// bulk copy from peers) is durable, and a replay starts before that record (1 in 20,000).
@@ -320,7 +322,8 @@ func Masked() []Mutant {
 		// Harmful only if a second hydration (a bulk copy from peers) copies just what the first left
 		// outdated, and disk damage hits only the first one's data (1 run in 200,000).
 		LostHydrationIgnored,
-		// This bug accepts a cloned data directory, but in the simulator its short log also reveals it.
+		// This bug skips the check for a cloned data directory, but in the simulator the check of the
+		// log's length also detects the clone.
 		ForkUnchecked,
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// reviewChanges cancels the membership changes in progress that are stuck or no longer useful. It
-// counts the others toward the concurrency limits of the nodes that take part in them.
+// reviewChanges cancels the membership changes in progress that are stuck or no longer useful. Each
+// remaining change counts toward the concurrency limits of the nodes that take part in it.
 func (r *round) reviewChanges() {
 	watched := make(map[groupID]progress)
 	defer func() { r.w.changes = watched }()
@@ -150,9 +150,9 @@ func (r *round) targetLost(pg *metadata.PGConfig, joining copySet) bool {
 	return false
 }
 
-// shouldRetarget reports whether the replacement of a copy should restart on another node. It
-// should if it is stuck or its target's disk is full, and another node can take the copy. The
-// current target is then marked as stalled, so that it is chosen again only as a last resort.
+// shouldRetarget reports whether the rebuild of a copy should restart on another node: the rebuild
+// is stuck or its target's disk is full, and another node can take the copy. If so, the current
+// target is marked as stalled, so that it is chosen again only as a last resort.
 func (r *round) shouldRetarget(v *Volume, pg *metadata.PGConfig, stuck bool) bool {
 	leaving, _ := pg.Leaving()
 	joining, _ := pg.Joining()

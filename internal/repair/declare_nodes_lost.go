@@ -94,8 +94,8 @@ const forever = 1<<63 - 1
 
 // correlatedFor returns how much longer two nodes count as having failed together, or 0 if they did
 // not. m is the history of the node being judged. The correlation lasts for a while after the other
-// node has come back, because machines take different times to restart after a power failure, and
-// the slowest should not be declared lost for that.
+// node has come back, because machines take different times to restart after a power failure, and a
+// machine should not be declared lost for being the slowest.
 func (r *round) correlatedFor(with, m *nodeHistory) (left time.Duration) {
 	near := r.w.times().Together
 	if with.unusable && (with.since-m.since).Abs() <= near {
@@ -139,9 +139,9 @@ func (r *round) commonCause(n *metadata.Node, m *nodeHistory) string {
 		len(failed), len(all), resumeClause(few))
 }
 
-// resumeClause returns the end of the message about a node that failed together with many others.
-// It says when the node's copies will be rebuilt anyway. That time is known only once some of the
-// others have come back; until then the result is "".
+// resumeClause returns the end of the message about a node that failed together with many other
+// nodes. The text says when the node's copies will be rebuilt anyway. That time is known only once
+// some of the other nodes have come back; until then the result is "".
 func resumeClause(left time.Duration) string {
 	if left == forever {
 		return ""

@@ -132,7 +132,7 @@ func (r *round) shouldRestore(v *Volume, pg *metadata.PGConfig) bool {
 	case !o.reported:
 		return false
 	case !o.canWrite(rest):
-		// The remaining copies cannot accept writes, so add the dropped ones back without delay. A read
+		// The remaining copies cannot accept writes, so add the dropped copies back without delay. A read
 		// quorum of complete copies is enough to finish that change (R29).
 		return complete >= v.Quorum.Of(rest.count()).Read
 	case delayed:

@@ -34,9 +34,9 @@ func hasRoom(to *disk, size block.ByteCount) bool {
 	return fitsBelow(to, size, block.ByteCount(placement.UpTo(*to.node)-headroomPercent))
 }
 
-// fitsBelow reports whether a disk stays within upTo percent with one more copy and everything that
-// is already on its way there. The index memory is assumed to grow in proportion, except on a
-// nearly empty disk, whose index is too small to extrapolate from.
+// fitsBelow reports whether a disk stays within upTo percent full after it receives one more copy
+// and all the copies already being moved to it. The index memory is assumed to grow in proportion,
+// except on a nearly empty disk, whose index is too small to extrapolate from.
 func fitsBelow(to *disk, size, upTo block.ByteCount) bool {
 	used, h := to.node.Used, &to.node.Health
 	will, index := used+to.Comes+size, float64(h.IndexBytes)
@@ -111,8 +111,8 @@ type bloat struct {
 }
 
 // bloated returns the volumes whose copies on node n are larger than elsewhere, as after missed
-// TRIMs, the worst first. Rebuilding such a copy on the same node frees space. It returns none if n
-// would still be too full after all have shrunk, because its daemon would refuse the replacement.
+// TRIMs, the worst first. Rebuilding such a copy on n frees space. The result is empty if n would
+// stay too full even with all these copies shrunk, because n's daemon would refuse the new copy.
 func (r *round) bloated(n *metadata.Node) (all []bloat) {
 	d, total := r.disks(), 0.0
 	for i := range r.volumes {

@@ -188,8 +188,8 @@ const (
 	// slowFactor is how many times longer than the zone's median a disk's flushes must take for the
 	// disk to be slow.
 	slowFactor = 10
-	// minFlushBaseline is the least that the zone's median is taken to be, so that a disk is not
-	// called slow just because the others are very fast.
+	// minFlushBaseline is a lower bound on the zone's median flush latency, so that a disk is not
+	// called slow just because the other disks are very fast.
 	minFlushBaseline = 2 * time.Millisecond
 )
 

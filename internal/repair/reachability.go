@@ -79,8 +79,8 @@ func (w *Watch) planProbes(now time.Duration, nodes []metadata.Node) {
 	}
 }
 
-// Ask returns the nodes that every daemon and gateway should try to connect to: those that are
-// unusable, and those that one of them has just failed to reach (H7).
+// Ask returns the nodes that every daemon and gateway should try to connect to: the unusable nodes,
+// and the nodes that some daemon or gateway has just failed to reach (H7).
 func (w *Watch) Ask() []block.NodeID {
 	if len(w.suspects) == 0 {
 		return nil

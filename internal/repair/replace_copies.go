@@ -209,10 +209,10 @@ func (r *round) replace(v *Volume, pg *metadata.PGConfig, at int, lacking uint32
 }
 
 // safeToReplace reports whether a copy may be replaced now (H5). A lost copy may be replaced if a
-// write quorum of the others is complete. A copy on a draining node may be replaced if all the
-// others are complete; the copy itself may be lagging, as a copy on a slow disk always is. In a
-// group that has dropped a zone, only the dropped copies may be replaced, and the write quorum is
-// that of the smaller quorum set.
+// write quorum of the other copies is complete. A copy on a draining node may be replaced if all
+// the other copies are complete; the copy itself may be lagging, as a copy on a slow disk always
+// is. In a group that has dropped a zone, only the dropped copies may be replaced, and the write
+// quorum is that of the smaller quorum set.
 func (r *round) safeToReplace(v *Volume, pg *metadata.PGConfig, at int, lacking uint32) bool {
 	if mutant.On(mutant.MoveDegraded) {
 		return true

@@ -29,8 +29,8 @@ const (
 	// Create creates an empty file, and fails with fs.ErrExist if the file exists. It implies
 	// ReadWrite. The new name is durable after SyncDir.
 	Create
-	// Direct requests that reads and writes bypass the page cache. If the file system does not
-	// support that, the file is opened without it. File.Direct reports the outcome.
+	// Direct requests that reads and writes bypass the page cache. If the file system does not support
+	// direct I/O, the file uses the page cache. File.Direct reports the outcome.
 	Direct
 )
 

@@ -36,8 +36,8 @@ type Config struct {
 	Bootstrap bool
 	Join      []string
 
-	// Alone restarts Raft with this member as the only one, after the others have lost their data. It
-	// takes effect once; to take effect again, the member must first start without it.
+	// Alone restarts Raft with this member as the only member, after the other members have lost their
+	// data. It takes effect once; to take effect again, the member must first start without Alone.
 	Alone bool
 	// AcceptOlder, if not nil, lets the member continue alone although its data directory is empty or
 	// its Raft log ends before this position. It recovers the missing metadata from all segment

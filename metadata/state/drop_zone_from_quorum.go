@@ -53,8 +53,8 @@ func (g *group) omitsZone(zone block.Zone) bool {
 }
 
 // beginReduce begins to drop the group's segments in a zone. Repeating the command returns the
-// current configuration. If the operator requests a reduction that the service had begun
-// automatically, the service no longer undoes it automatically.
+// current configuration. If the operator asks to drop a zone that the service has already begun to
+// drop automatically, the service will no longer add the zone back automatically.
 func (v *Volume) beginReduce(c *pb.BeginReduce) Result {
 	zone := block.Zone(c.GetZone())
 	if g := v.group(block.PGIndex(c.GetGroup().GetPg())); g != nil && g.omitsZone(zone) && (g.reduced() || len(g.sets[0]) > len(g.sets[1])) {
@@ -98,7 +98,7 @@ func allIndexes(n int) []uint8 {
 }
 
 // outside returns the indexes of the segments that are not in the given zone. Copies are spread
-// evenly over zones (see Spread), so the remaining ones are too: two in each of two zones.
+// evenly over zones (see Spread), so the result is balanced too: two copies in each of two zones.
 func (g *group) outside(zone block.Zone) (rest []uint8) {
 	for i, seg := range g.segments {
 		if g.zoneOf(seg) != zone {

@@ -25,11 +25,11 @@ const epochsSkipped = 4096
 
 // BeginAnew prepares the state for restarting the metadata service after its other Raft members are
 // lost. It removes all members, closes all volumes, raises their epochs above any that were issued,
-// and sets the applied index to the given one.
+// and sets the applied index to at.
 //
-// A member must hear from half of the active storage nodes before it leads (D8). If more than half
-// are in lost, BeginAnew therefore marks those as draining. Otherwise it leaves them active,
-// because a cluster with just enough nodes could not place new groups without them.
+// A member must hear from half of the active storage nodes before it leads (D8). So if more than
+// half are in lost, BeginAnew marks the lost nodes as draining. Otherwise they stay active, because
+// a cluster with just enough nodes could not place new groups without them.
 func (s *State) BeginAnew(at Index, lost []block.NodeID) {
 	s.applied = at
 	active, gone := 0, []*node(nil)
@@ -436,7 +436,7 @@ func (v *Volume) groupFrom(cfg *metadata.PGConfig) *group {
 }
 
 // recount recomputes the counts of groups and segments after a recovery. It also flags every copy
-// as possibly lost, so that one re-created empty is not trusted until it has caught up (D3).
+// as possibly lost, so that a copy re-created empty is not trusted until it has caught up (D3).
 func (s *State) recount() {
 	for _, n := range s.nodes.byID {
 		n.segments, n.departed = 0, 0
@@ -504,9 +504,9 @@ type Namesake struct {
 	Had, Name string
 }
 
-// recoverNames assigns the names of all volumes. If two volumes have the same name, the one that
-// still has a read quorum of copies keeps it, because the other was deleted. If both or neither
-// have one, the volume that had the name last keeps it. The other gets a part of its id as a suffix.
+// recoverNames assigns the names of all volumes. If two volumes have the same name and only one
+// still has a read quorum of copies, that volume keeps the name, because the other was deleted.
+// Otherwise the volume that had the name last keeps it. The loser gets part of its id as a suffix.
 func (s *State) recoverNames(c *Census) (others []Namesake) {
 	living := c.survivingVolumes()
 	var all []*Volume

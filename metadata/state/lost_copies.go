@@ -131,8 +131,8 @@ func (g *group) regroup(c *pb.GiveUp, lost map[block.SegmentID]bool) Result {
 }
 
 // checkVoters validates chosen, the quorum set that a group is to use after losing copies. named is
-// how many segments the command listed for it. A new set may have no lost segment; if the set is
-// unchanged (same), a write quorum of it must survive. Error kind: Invalid.
+// how many segments the command listed for that set. A new set must not include a lost segment; if
+// the set is unchanged (same), a write quorum of it must survive. Error kind: Invalid.
 func (g *group) checkVoters(chosen []uint8, named int, lost map[block.SegmentID]bool, same bool) error {
 	left, need := 0, len(chosen)
 	for _, i := range chosen {

@@ -8,18 +8,18 @@ import (
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
-// The two commands in this file replace copies in one step, without the joint quorum of a normal
-// membership change (pg_membership_change.go). They are for cases in which that could never finish.
-// They are safe because the replaced copies hold nothing that the group needs.
+// The two commands in this file replace copies in one step, for cases in which a normal membership
+// change, with its joint quorum (pg_membership_change.go), could never finish. The commands are
+// safe because the replaced copies hold nothing that the group needs.
 
 // OneStepLevel is the first cluster version with the commands PlaceAgain and RebuildCopy.
 const OneStepLevel = 7
 
-// placeAgain moves a new group, which was never opened and so holds no data, to other nodes (L6).
-// The gateway that created the group sends this command, since only it knows that. It then waits
-// for the membership epoch to rise before it opens the group. The epoch therefore rises even if no
-// copy moves, which also makes a delayed duplicate of the command harmless. Error kinds: Fenced,
-// NotFound, Invalid; Stale if the chosen nodes have changed.
+// placeAgain moves a new group, which holds no data, to other nodes (L6). Only the gateway that
+// created the group knows that the group was never opened, so only that gateway sends this command.
+// The gateway then opens the group once the membership epoch has risen. The epoch therefore rises
+// even if no copy moves, which also makes a delayed duplicate of the command harmless. Error kinds:
+// Fenced, NotFound, Invalid; Stale if the chosen nodes have changed.
 func (v *Volume) placeAgain(c *pb.PlaceAgain) Result {
 	if err := v.checkOwner(block.VolumeEpoch(c.GetGroup().GetEpoch())); err != nil {
 		return refused(err)

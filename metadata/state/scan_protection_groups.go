@@ -56,8 +56,8 @@ func (m *Marks) zone(number uint32) uint16 {
 	return m.zones[number]
 }
 
-// Mark selects two sets of nodes for a scan of groups: those that satisfy first, and the others
-// that satisfy second, which may be nil.
+// Mark selects two disjoint sets of nodes for a scan of groups: the nodes that satisfy first, and
+// the remaining nodes that satisfy second. The function second may be nil.
 func (ns *nodes) Mark(first, second func(block.NodeID) bool) Marks {
 	m, zones := Marks{of: make([]mark, ns.next), zones: make([]uint16, ns.next)}, make(map[block.Zone]uint16)
 	for _, n := range ns.byID {

@@ -54,9 +54,9 @@ type Volume struct {
 	attached    []metadata.Attachment // clients that may reconnect; empty if unknown. Invariant: never changed in place
 	noted       uint64                // number of the last NoteAttached request in this epoch
 	groups
-	// unopened lists, in ascending order, the groups that the gateway has not been able to open
-	// yet. It applies in state Open. Their membership cannot change, just as no group's can in
-	// state Recovering.
+	// unopened lists, in ascending order, the groups that the gateway has not been able to open yet,
+	// while the volume is in state Open. The membership of these groups cannot change. In state
+	// Recovering, the same restriction applies to every group.
 	unopened []block.PGIndex
 }
 

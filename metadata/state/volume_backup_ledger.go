@@ -160,8 +160,8 @@ func (s *State) applyBackup(op []byte) Result {
 	return Result{News: []block.VolumeID{v.id}}
 }
 
-// keepAtLeast raises the cluster's backup retention settings to at least the given ones, which are
-// those of an existing backup store that the cluster has taken over (K30).
+// keepAtLeast raises the cluster's backup retention settings to at least keep, the retention of an
+// existing backup store that the cluster has taken over (K30).
 func (s *State) keepAtLeast(keep record.Retention) {
 	if keep == (record.Retention{}) {
 		return

@@ -154,8 +154,8 @@ func (o *Origin) Fill(ctx context.Context, g block.PGIndex, first block.Index, t
 	return o.read(ctx, g, to, func(x *view.Index, buf []byte) error { return x.Fill(first, buf) })
 }
 
-// ReadCached reads those blocks of a range that are cached, and returns their ranges in order. It
-// leaves the rest of to undefined.
+// ReadCached reads those blocks of a range that are cached, and returns their ranges in order. The
+// rest of the destination buffer is left undefined.
 func (o *Origin) ReadCached(ctx context.Context, g block.PGIndex, first block.Index, to []byte) (read []volume.BlockRange, err error) {
 	x, err := o.index(ctx, g)
 	if err != nil {

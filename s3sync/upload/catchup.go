@@ -156,8 +156,9 @@ func (s *session) readAll(i block.PGIndex, from block.LSN) error {
 }
 
 // readUnplaced handles a group that this cluster has never written, but that has blocks in the
-// backup, as when another cluster uploaded them. New restore points must not show those (K39), so
-// it overwrites them with what the volume reads there: the restore point that it was made from.
+// backup, as when another cluster uploaded them. New restore points must not show those blocks
+// (K39), so readUnplaced overwrites them with the volume's real contents, which come from the
+// restore point that the volume was made from.
 func (s *session) readUnplaced(i block.PGIndex) error {
 	if err := s.readLeaves(i, s.allLeaves(), s.invalidate(i)); err != nil {
 		return err

@@ -146,8 +146,8 @@ func (t legacyCalls) named(ctx context.Context, before time.Time) ([]pack.Moment
 }
 
 // looked is called after the compactor has looked for expired data, with the oldest remaining
-// restore point. It releases the old encryption keys, and the restore point that the volume was
-// made from, once the backup no longer needs them.
+// restore point. Once the backup no longer needs the old encryption keys, or the restore point that
+// the volume was made from, looked releases them.
 func (t legacyCalls) looked(ctx context.Context, oldest pack.Moment, whole bool) error {
 	if k := t.tap.Keys(); k != nil && len(k.Numbers) > 1 {
 		if err := t.tap.Oldest(ctx, oldest.LSN.Epoch()); err != nil {

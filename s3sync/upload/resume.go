@@ -53,9 +53,9 @@ func (s *session) resume() error {
 	return nil
 }
 
-// awaitDrain waits for the earlier session e to store its packs, because their restore points exist
-// nowhere else. It waits as long as e makes progress, or as long as e is blocked by an outage of
-// the store that s also uses.
+// awaitDrain waits for the earlier upload session e to store its packs, whose restore points exist
+// nowhere else. The wait lasts while e makes progress, or while e is blocked by an outage of the
+// same store that s uses.
 func (s *session) awaitDrain(e *session) {
 	for before := e.status(); ; {
 		s.mu.Lock()

@@ -102,9 +102,9 @@ func (s *session) takeAllLocked(upTo block.LSN) {
 		if s.mu.placed[i] = true; !open {
 			return
 		}
-		// The upload normally starts at end, the group's last LSN when it was opened. If the backup has
-		// restarted or paused since, the gateway has dropped the later records, so start at the current
-		// LSN.
+		// The upload normally starts at end, the group's last LSN when the group was opened. If the
+		// backup has restarted or paused since, the gateway has dropped the records after end, so start
+		// at the current LSN.
 		if state, _ := j.State(i); state == journal.Unopened && (!s.first || s.tap.Again()) {
 			if end = s.tap.Keep(i); end == 0 {
 				return
@@ -257,8 +257,8 @@ func (s *session) pointRequested() bool {
 	return s.mu.request.asked != 0
 }
 
-// noteStored reports whether the restore points just uploaded include the requested one. If that
-// one cannot be restored because it lacks data, noteStored returns false and has another taken.
+// noteStored reports whether the restore points just uploaded include the requested point. If that
+// point lacks data and so cannot be restored, noteStored returns false and asks for a new point.
 func (x *pointRequest) noteStored(points []pack.Moment) bool {
 	for i := range points {
 		if m := &points[i]; x.asked != 0 && m.Number == x.point {

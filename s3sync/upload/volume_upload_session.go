@@ -340,9 +340,9 @@ func (s *session) Last() {
 	s.mu.last = true
 }
 
-// Over stops taking restore points. Those already taken are still uploaded. The argument says
-// whether the gateway held the volume's lease to the end. If so, a session that is still starting
-// keeps trying, so that it can upload the writes that it has buffered (see tail).
+// Over stops taking restore points. Points already taken are still uploaded. The argument says
+// whether the gateway held the volume's lease to the end. If it did, an upload session that is
+// still starting keeps trying, in order to upload its buffered writes (see tail).
 func (s *session) Over(had bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

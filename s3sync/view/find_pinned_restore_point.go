@@ -50,9 +50,9 @@ func (p *Packs) pinned(ctx context.Context, v Volume, pin pack.Moment, depth int
 	return h, m, err
 }
 
-// CutOff finds the pinned restore points that v's current history h lacks, as after a full
-// re-upload, by searching older objects. It returns the objects that they need, and the points not
-// found. h may be nil. It is not a public API.
+// CutOff searches older objects for the pinned restore points that v's current history h lacks, as
+// after a full re-upload. It returns the objects that those points need, and the points that it did
+// not find. h may be nil. CutOff is not a public API.
 func (v Volume) CutOff(ctx context.Context, h *History, pins []pack.Moment) (needed map[objstore.Key]bool, lost []pack.Moment, err error) {
 	if h != nil {
 		if pins, err = h.resolveAll(pins, func(*History, pack.Moment) {}); err != nil {
@@ -163,8 +163,8 @@ func (p *Packs) sessionsWith(ctx context.Context, v Volume, pins []pack.Moment) 
 }
 
 // without returns an earlier state of v's backup, by hiding objects from listings: the given
-// manifests, the packs of later epochs than the given pack, and those that another writer (such as
-// a cloned cluster) stored in its epoch.
+// manifests, the packs of epochs after last.Epoch, and the packs that another writer (such as a
+// cloned cluster) stored in last.Epoch.
 func (v Volume) without(manifests []Listed, last pack.Name) Volume {
 	root := pack.Root(v.Cluster, v.ID)
 	logs, after := root+string(pack.Log)+"/", map[string]objstore.Key{}

@@ -148,9 +148,9 @@ func (h *History) Matching(t time.Time) ([]pack.Moment, error) {
 	return x.found, x.err
 }
 
-// startsLowest reports whether no restore point summarized by p can have been taken more than
-// smallestStep earlier, by the clock, than the first one, as happens if the clock is set back. For
-// the first point, p has only the stored time, an upper bound on the actual clock reading (K5).
+// startsLowest reports whether, among the restore points that p summarizes, none can have a time
+// more than smallestStep before the first point's, as one might if the clock was set back. For the
+// first point, p has only the stored time, an upper bound on the actual clock reading (K5).
 func startsLowest(p *pack.Points) bool {
 	return min(p.FirstTime.Sub(p.MinTime), p.MaxTime.Sub(p.MinTime)) <= smallestStep
 }
@@ -190,9 +190,9 @@ func (x *matcher) visit(m pack.Moment) {
 	x.previous, x.unread, x.storedBefore = m, nil, !m.Time.After(x.t)
 }
 
-// later handles a restore point that was taken after x.t, the time being looked up. The preceding
-// point was current at x.t if this is the first such point. It may also have been if this point's
-// clock reading is well before x.next, because the clock was then set back, possibly to before x.t.
+// later handles a restore point taken after x.t, the time being looked up. If it is the first such
+// point, the point before it was current at x.t. The point before it is also a candidate if taken
+// is well before x.next, because the clock was then set back, possibly to before x.t.
 func (x *matcher) later(taken time.Time) {
 	if x.next.IsZero() || x.stepsBack(taken) {
 		x.takePrevious()

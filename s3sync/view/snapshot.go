@@ -68,7 +68,7 @@ func (v Volume) DropName(ctx context.Context, name string) error {
 }
 
 // Names returns the volume's snapshots, the oldest first. It ignores files that are not Sextant's
-// (K40). If some snapshots are unreadable, it returns the others together with the error.
+// (K40). If some snapshots are unreadable, it returns the readable snapshots and an error.
 func (v Volume) Names(ctx context.Context) ([]Named, error) {
 	var objects []objstore.Object
 	for o, err := range objstore.All(ctx, v.Store, string(v.snapshotKey("")), "") {

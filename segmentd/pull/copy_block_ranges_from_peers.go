@@ -6,9 +6,9 @@ import (
 )
 
 // listDonor picks the peer to ask which block ranges have changed, or returns -1 if there is none
-// or block copying was abandoned. Peers serve blocks as of their floor (oldest readable LSN), so it
-// picks the highest floor. That must be at least this segment's floor, or a copy that is in
-// progress could not finish.
+// or block copying was abandoned. Peers serve blocks as of their floor (oldest readable LSN), so
+// listDonor picks the peer with the highest floor. That floor must be at least this segment's, or a
+// copy that is in progress could not finish.
 func (m *Machine) listDonor() Peer {
 	if m.abandoned {
 		return -1
@@ -162,9 +162,9 @@ func (m *Machine) copyLeaves() {
 }
 
 // abandonLeaves stops trying to copy the block ranges that no peer can supply, perhaps because they
-// are corrupt. That is safe because all records after this segment's oldest readable LSN are
-// available again, and can be replayed instead. It restarts the copy in the log, so that a partly
-// received range counts as not received.
+// are corrupt. Stopping is safe because all records after this segment's oldest readable LSN are
+// available again, and can be replayed instead. abandonLeaves logs a restart of the copy, so that a
+// partly received range counts as not received.
 func (m *Machine) abandonLeaves() {
 	m.abandoned = true
 	m.startListing()

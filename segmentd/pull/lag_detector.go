@@ -28,10 +28,10 @@ type Told struct {
 type Verdict struct {
 	// UpTo, if not 0, is an LSN that a peer has reached and this segment should pull up to.
 	UpTo block.LSN
-	// Floor, if not 0, is the oldest LSN that the current gateway may still read, as it told the peer.
-	// This segment may adopt it as if the gateway had sent it here (R13). A gateway that has dropped
-	// this segment's zone sends it nothing (R29), so the segment could otherwise never discard old
-	// block versions.
+	// Floor, if not 0, is the oldest LSN that the current gateway may still read, as the gateway told
+	// the peer. This segment may adopt Floor as if the gateway had sent it here (R13). A gateway that
+	// has dropped this segment's zone sends the segment nothing (R29), so the segment could otherwise
+	// never discard old block versions.
 	Floor block.LSN
 	// Even is set if the segment has caught up with the peer's log position, either the current one or
 	// the one seen at the previous check.

@@ -12,9 +12,9 @@ import (
 type Core struct {
 	id   block.SegmentID
 	meta Meta
-	// promised is the highest volume epoch admitted: the segment refuses writers with a lower
-	// epoch. It may not be durable yet, but messages admitted under it are answered only once it
-	// is. Invariant: it never decreases (R2).
+	// promised is the highest volume epoch admitted: the segment refuses writers with a lower epoch.
+	// The value may not be durable yet, but messages of that epoch are answered only once it is.
+	// Invariant: promised never decreases (R2).
 	promised block.VolumeEpoch
 	// unsure is set if the log was damaged and may have lost the promised epoch. Nothing is
 	// admitted until Reassure is called.
@@ -111,8 +111,8 @@ func (c *Core) Admit(id *wire.Identity) Verdict {
 }
 
 // AdmitBare decides on a JOIN or PING, like Admit. The argument durable is the highest volume epoch
-// that the segment has on disk. If the message's epoch is higher, the caller is told to log it,
-// even if that is already under way, so that this reply too waits until the epoch is durable (R2).
+// that the segment has on disk. If the message's epoch is higher, the caller is told to log that
+// epoch, even if it is already being logged, so that this reply too waits until it is durable (R2).
 func (c *Core) AdmitBare(id *wire.Identity, durable block.VolumeEpoch) Verdict {
 	v := c.Admit(id)
 	if v.Refuse == nil && durable < id.Epoch && !mutant.On(mutant.VolatilePromise) {
@@ -241,8 +241,8 @@ func (c *Core) Trust() bool {
 	return true
 }
 
-// Keep stores card, a copy of the volume's metadata, if it is newer than the current one. It
-// reports whether it did, in which case the caller must log the Meta.
+// Keep stores card, a copy of the volume's metadata, if it is newer than the segment's current
+// copy. It reports whether it stored the card, in which case the caller must log the Meta.
 func (c *Core) Keep(card Card) bool {
 	if card.Text == "" || len(card.Text) > MaxCard || c.meta.Card == card || card.Member < c.meta.Card.Member {
 		return false

@@ -207,9 +207,9 @@ type TokenRenewer struct {
 	expires time.Time
 }
 
-// Renew rereads the token's file; call it every few seconds. It renews the token if the file has
-// changed, or half of the token's lifetime has passed. A token that cannot be renewed is looked up
-// then instead, so that its expiry is noticed. Error kinds: Unavailable; Invalid.
+// Renew rereads the Vault token's file; call it every few seconds. It renews the token if the file
+// has changed, or half of the token's lifetime has passed. If the token is not renewable, Renew
+// only looks it up, to notice when it expires. Error kinds: Unavailable; Invalid.
 func (r *TokenRenewer) Renew(ctx context.Context, now time.Time) error {
 	token, _, _ := vaultToken() // the request below reports an unreadable file
 	if token == r.token && now.Before(r.due) {

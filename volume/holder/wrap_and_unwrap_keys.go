@@ -259,7 +259,7 @@ type LeftOut struct {
 //
 // A passphrase that is not among secrets is left out of the new record. An unreachable holder is an
 // error, unless gone is set: v was permanently deleted, so the operator can no longer remove that
-// holder from v, and it is left out too.
+// holder from v. The holder is then left out too.
 //
 // Error kinds: any from Holder; Mismatch (a holder was added without knowledge of the keys).
 func Inherit(ctx context.Context, to block.VolumeID, v *metadata.Volume, keys []block.DataKey, secrets []Holder, gone bool) (*metadata.Keys, []LeftOut, error) {

@@ -147,8 +147,9 @@ func (m *Machine) opened(now Time) {
 }
 
 // waitForFormerWriters sets how long writes must wait for former gateways' read leases to expire
-// (R14). Fencing every copy usually avoids the wait. It cannot stop a gateway that contacts none of
-// them: one that serves the group as never written, or reads a removed copy (protocol §2.4).
+// (R14). Fencing every copy usually avoids the wait, but cannot stop a gateway that contacts no
+// current copy, because it treats the group as never written or reads a removed copy (protocol
+// §2.4).
 func (m *Machine) waitForFormerWriters(now Time) {
 	m.strictWaitUntil = m.cfg.EmptyUntil
 	if m.recoveryPoint == 0 {

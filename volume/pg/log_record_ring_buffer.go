@@ -107,9 +107,9 @@ func (q *ring) linksTo(scl, tail block.LSN) (int, bool) {
 }
 
 // The backup consumes committed records from the ring (the in-memory buffer of recent records),
-// like an extra member that acknowledges its position. It does not count toward a quorum, and
-// cannot make the ring exceed its limits. If it falls further behind, it fetches the records from a
-// segment (K6).
+// like an extra member that acknowledges its position. The backup does not count toward a quorum,
+// and cannot make the ring exceed its limits. If the ring has already dropped records that the
+// backup needs, the backup fetches them from a segment (K6).
 
 // KeepForBackup keeps records that commit from now on in memory until the backup has consumed them.
 // It returns the LSN after which they start, or 0 if the group is not open.
@@ -132,8 +132,8 @@ func (m *Machine) BackupBehind() bool { return m.evicted > m.saved }
 func (m *Machine) Recovered() (end block.LSN, ok bool) { return m.recoveryPoint, m.phase == Open }
 
 // ToSave returns the committed records in (after, upTo] for the backup, or false if they are no
-// longer in memory. They are valid until the next Step. The caller reports its progress with input
-// Saved.
+// longer in memory. The records are valid until the next Step. The caller reports the backup's
+// progress with the input Saved.
 func (m *Machine) ToSave(after, upTo block.LSN) (records []*Record, linked bool) {
 	if mutant.On(mutant.RestorePointLate) {
 		upTo = m.committed

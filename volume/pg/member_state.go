@@ -71,8 +71,8 @@ type MemberStatus struct {
 	SCL     block.LSN
 	Damaged bool
 	// WentBack means that the member has lost writes that it acknowledged, so its disk was rolled
-	// back, and its daemon does not know yet (D6). Damaged is then set too. WentBack is false while
-	// the member is reconnecting, because its daemon may have restarted and found out.
+	// back, and its daemon has not noticed yet (D6). Damaged is then set too. WentBack is false while
+	// the member is reconnecting, because the daemon may have restarted and detected the rollback.
 	WentBack bool
 	// Lag is the number of bytes of records that the member has not acknowledged, counting only
 	// records that the writer still has in memory. LagRecords is the number of those records.

@@ -57,8 +57,8 @@ func (m *Machine) resync(now Time, i quorum.Member, a *wire.Ack, joined bool) {
 	}
 	k, links := m.ring.linksTo(mb.scl, m.tail)
 	// This member may have a former gateway's uncommitted records beyond the LSN from which we
-	// continue the log. If it also has that LSN, our first record (EPOCH_OPEN) can follow it, so try
-	// sending that. Otherwise the member reports a gap, and then catches up from a peer.
+	// continue the log. If the member also has that LSN, our first record (EPOCH_OPEN) can follow it,
+	// so try sending the record. Otherwise the member reports a gap, and catches up from a peer.
 	mayLink := joined && !a.Gap && mb.scl > m.recoveryPoint && mb.scl.Epoch() < m.cfg.Epoch &&
 		m.ring.len() > 0 && m.ring.at(0).LSN == m.openLSN
 	switch {

@@ -92,7 +92,7 @@ type Config struct {
 	// gateway (R14, protocol §2.4).
 	EmptyUntil, UnopenedUntil Time
 	// Departed means that segments have left the group but are not deleted yet, or that the group has
-	// dropped a zone (R29). A former gateway that is unaware of this may still read from those
+	// dropped a zone (R29). A former gateway that missed the change may still read from the departed
 	// segments, no matter how many current members are fenced (R14).
 	Departed bool
 	// Clean means that the previous writer shut down cleanly, so the opening need not wait for its

@@ -151,8 +151,8 @@ func (c *Config) Joining() (v Votes) {
 }
 
 // OldSettled reports whether, during a membership change, no write can commit on the old set of
-// copies alone anymore (R26). That is so once the old copies that have not stored the change are
-// too few for a write quorum. installed holds those that have, and so refuse the old membership.
+// copies alone anymore (R26). installed holds the copies that have stored the change, and so refuse
+// the old membership. The result is true once the other old copies are too few for a write quorum.
 func (c *Config) OldSettled(installed Votes) bool {
 	old := c.Sets[0]
 	return len(old.Members)-installed.in(old) < old.Write || mutant.On(mutant.SyncPointBeforeInstall)

@@ -100,9 +100,9 @@ func (e *Edits) Next() *Item {
 	return nil
 }
 
-// Expire removes the writes that began at or before the given time, and appends them to the given
-// slice. They have timed out without reaching the log (B5). It skips a partial write whose block is
-// being read, because that read will complete or fail it.
+// Expire removes the writes that began at or before the given time, which have timed out without
+// reaching the log (B5), and appends them to the given slice. It skips a partial write whose block
+// is being read, because the end of that read will complete or fail the write.
 func (e *Edits) Expire(to []*Item, began time.Duration) []*Item {
 	old := func(i *Item) bool {
 		if i.reading || i.Began > began {

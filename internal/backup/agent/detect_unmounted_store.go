@@ -33,9 +33,9 @@ type mountCheck struct {
 	createAt string             // the address at which this gateway must create the cluster's directory, or empty
 }
 
-// check rejects a directory that lacks the cluster's backup, since it is probably not mounted,
-// unless this gateway is starting the backup there. committed is the backup's address according to
-// the metadata service. A read-only command is checked only if it uses that address.
+// check rejects a directory that lacks the cluster's backup, and so is probably not mounted, unless
+// this gateway is starting the backup there. committed is the backup's address according to the
+// metadata service. For a read-only command, only that address is checked.
 func (b *mountCheck) check(ctx context.Context, address, committed string) error {
 	at, err := objstore.ParseAddress(address)
 	if err != nil || at.Folder == "" || at.Spare || b.gateway == "" && committed != address {

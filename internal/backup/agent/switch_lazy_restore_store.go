@@ -238,8 +238,8 @@ func (a *Agent) originLoop(ctx context.Context) {
 }
 
 // mustFill reports whether a restored volume must copy all data from its source before its own
-// backup, in the store at address, is complete. It must if the source restore point is in another
-// store or may expire, because the backup then cannot refer to it (K24).
+// backup, in the store at address, is complete. The copy is needed if the source restore point is
+// in another store or may expire, because the backup then cannot refer to that point (K24).
 func (a *Agent) mustFill(id block.VolumeID, address string) bool {
 	f := a.origins.of(id)
 	if f == nil || !f.origin.Loose && f.String() == address {

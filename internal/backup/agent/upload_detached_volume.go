@@ -39,9 +39,9 @@ func (a *Agent) uploadTask(ctx context.Context, s objstore.Store, t record.Task,
 	return err
 }
 
-// upload keeps a detached volume open until the store has all its writes. It returns the epoch at
-// which it opened the volume, or 0 if it has left the work to a client's gateway or to a later
-// attempt.
+// upload keeps a detached volume open until the store has all of the volume's writes. It returns
+// the epoch at which it opened the volume, or 0 if the work is left to a client's gateway or to a
+// later attempt.
 func (a *Agent) upload(ctx context.Context, volumes Volumes, id block.VolumeID, name string, full bool) (block.VolumeEpoch, error) {
 	if full {
 		timer := a.clock.NewTimer(fullUploadWait)

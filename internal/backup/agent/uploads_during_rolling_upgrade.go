@@ -86,8 +86,8 @@ func (a *Agent) legacyUploads(ctx context.Context, l *legacy, p upload.Plan, vol
 			l.saved[u.id] = u.epoch
 		}
 	}
-	// A random starting volume keeps gateways from picking the same volumes, and failing ones from
-	// taking every slot.
+	// Start at a random volume, so that gateways pick different volumes, and volumes that keep failing
+	// do not take every slot.
 	for i, first := 0, int(a.jitter(time.Duration(len(all)+1))); i < len(all); i++ {
 		v := all[(first+i)%len(all)]
 		if v.Leased || v.Unsaved || v.Deleting || v.PGs == 0 || l.saved[v.ID] == v.Epoch || l.uploading[v.ID] {

@@ -19,10 +19,11 @@ func (c *Client) changeCluster(ctx context.Context, g record.Generation, op *pb.
 }
 
 // DrawToken returns the next ownership token: a randomly named object to write to the backup store
-// (K30). seen lists the store's newest tokens; an unknown one reveals that another cluster uses the
-// store. Any gateway or command may call it when ownership was not confirmed recently. If no token
-// is to be written, the result is zero and Cluster.Ownership says why. In a conflict, a cluster
-// that has confirmed a token since it started still gets tokens, so that the other notices too.
+// (K30). seen lists the store's newest tokens; an unknown token reveals that another cluster uses
+// the store. Any gateway or command may call DrawToken when ownership was not confirmed recently.
+// If no token is to be written, the result is zero and Cluster.Ownership says why. In a conflict, a
+// cluster that has confirmed a token since it started still gets tokens, so that the other cluster
+// notices the conflict too.
 func (c *Client) DrawToken(ctx context.Context, g record.Generation, seen []record.Token) (record.Token, record.Cluster, error) {
 	reply, cluster, err := c.changeCluster(ctx, g, &pb.Op{Body: &pb.Op_Draw{Draw: &pb.Draw{Seen: sliceutil.Map(seen, record.Token.PB)}}})
 	return record.TokenFromPB(reply.GetToken()), cluster, err

@@ -54,9 +54,9 @@ func (c *Client) Advance(ctx context.Context, seen record.Record, end record.Hea
 	}}})
 }
 
-// ReportForeign reports a pack that seems to be another cluster's; the leader checks that again. If
-// an unknown writer stored it, the volume's backup stops until this cluster claims the store. If it
-// was stored before such a claim, the whole volume must be uploaded again.
+// ReportForeign reports a pack that seems to be another cluster's, which the leader then verifies.
+// If an unknown writer stored the pack, the volume's backup stops until this cluster claims the
+// store. If the pack was stored before such a claim, the whole volume must be uploaded again.
 func (c *Client) ReportForeign(ctx context.Context, seen record.Record, p record.Pack) (record.Record, error) {
 	return c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Foreign{Foreign: &pb.Foreign{Pack: p.PB()}}})
 }
@@ -138,8 +138,8 @@ func (c *Client) EndDelete(ctx context.Context, deleting record.Record) error {
 
 // Checked reports the result of checking a volume's backup (K38). Report damage and other clusters'
 // packs first. The last stored pack, found.End, becomes the backup's head if it may continue the
-// history. At the first check since the store changed or was claimed, with no upload running, it
-// does so even if that moves the head back, and the volume then needs an upload. Error kind: Stale.
+// history. At the first check since the store changed or was claimed, with no upload running, the
+// head may even move back to found.End; the volume then needs an upload. Error kind: Stale.
 func (c *Client) Checked(ctx context.Context, seen record.Record, found record.Check) (record.Record, error) {
 	return c.change(ctx, seen.Generation, seen.Volume, &pb.Op{Body: &pb.Op_Check{Check: &pb.Check{
 		Seen: seen.Head.Pack.PB(), Revision: uint64(seen.Revision), End: found.End.PB(), Epoch: uint32(found.Epoch), Highest: uint64(found.Highest),

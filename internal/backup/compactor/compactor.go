@@ -66,7 +66,8 @@ type Compactor struct {
 	examined         time.Time // the date of the last complete examination
 	result           expiry.Result
 	// cutOff holds objects that snapshots or clones need, although the backup's current history has
-	// bypassed them (K32). Only another writer causes that, so it is loaded once per expiry scan.
+	// bypassed them (K32). Only another writer can bypass objects, so cutOff is loaded once per expiry
+	// scan.
 	cutOff map[objstore.Key]bool
 }
 

@@ -54,9 +54,9 @@ func (s *step) needed() map[objstore.Key]bool {
 	return keys
 }
 
-// onlyFallback reports whether the list holds only one old manifest. It is kept, because readers
-// use it if the newest is damaged (K40). Recording its deletion would also take a new manifest,
-// which would leave another old one to delete.
+// onlyFallback reports whether the only object awaiting deletion is an old manifest. That manifest
+// is kept, because readers use it if the newest is damaged (K40). Recording its deletion would also
+// take a new manifest, which would leave another old manifest to delete.
 func onlyFallback(all []pack.Condemned) bool {
 	return len(all) == 1 && path.Base(path.Dir(string(all[0].Key))) == string(pack.Manifests)
 }
@@ -152,8 +152,8 @@ func (s *step) scheduleOrphanDeletion(ctx context.Context) error {
 // orphan reports whether an object that the volume's backup does not use can never come into use.
 func (s *step) orphan(folder pack.Folder, n pack.Name) bool {
 	if folder != pack.Log {
-		// Compaction wrote this object. If an earlier compactor or this one wrote it, it stays unused:
-		// our next manifest supersedes any manifest of theirs that is still being uploaded.
+		// Compaction wrote this object. If this compactor or an earlier one wrote it, it stays unused:
+		// our next manifest supersedes any manifest that such a compactor is still uploading.
 		return n.Epoch < s.cfg.Epoch || n.Epoch == s.cfg.Epoch && n.Writer == s.cfg.Writer
 	}
 	base := s.m.Log
@@ -161,8 +161,8 @@ func (s *step) orphan(folder pack.Folder, n pack.Name) bool {
 		return true
 	}
 	// An uploaded pack that is not compacted yet may be brand new, or its predecessor may still
-	// arrive. It is known to be unused only once a later gateway (a higher epoch) has committed a
-	// pack.
+	// arrive. Such a pack is known to be unused only once a later gateway (a higher epoch) has
+	// committed a pack.
 	if len(s.log) == 0 || s.state.Lost != (pack.Name{}) {
 		return false
 	}

@@ -23,9 +23,9 @@ const (
 	sharedPoints = 4096
 )
 
-// rewrite compacts the input packs of m into new ones, keeping only the data that unexpired restore
-// points need. It reports any damaged input to the cluster before it returns, so that the need for
-// a repair is recorded before the new packs can replace the old.
+// rewrite compacts the input packs of m into new packs, keeping only the data that unexpired
+// restore points need. It reports any damaged input to the cluster before it returns, so that the
+// need for a repair is recorded before the new packs can replace the inputs.
 func (s *step) rewrite(ctx context.Context, m *merge) (pack.Merged, error) {
 	expired, err := s.expire(ctx, m)
 	if err != nil {
@@ -210,8 +210,8 @@ func (w *runWriter) add(ctx context.Context, t *tables, pieces []retention.Piece
 }
 
 // writeFiller replaces damaged blocks with filler, and keeps their original checksums so that
-// reading them still fails (K39). Dropping them would expose older data. A missing object may yet
-// reappear, so it fails the compaction instead.
+// reading them still fails (K39). Dropping the blocks would expose older data. If their whole
+// object is missing, it may yet reappear, so writeFiller fails the compaction instead.
 func (w *runWriter) writeFiller(in *input, g block.PGIndex, v pack.Version, why error) error {
 	if errors.Is(why, block.NotFound) {
 		return asFault(in.object, why)

@@ -50,9 +50,9 @@ func (a *Ager) Each(points []pack.Moment, next time.Time, visit func(i int, expi
 	}
 }
 
-// Expired marks the restore points that a compaction may drop. It spares the last of them unless
-// dropLast is set. Dropping that one would free nothing, as a compaction keeps each block's newest
-// version, and its expiry is needed to trigger the later merge that does free those versions.
+// Expired marks the restore points that a compaction may drop. It spares the last of points unless
+// dropLast is set: a compaction keeps each block's newest version, so dropping that point would
+// free nothing, and the point's expiry must still trigger the later merge that frees its blocks.
 func (a *Ager) Expired(points []pack.Moment, next time.Time, dropLast bool) []bool {
 	expired := make([]bool, len(points))
 	a.Each(points, next, func(i int, expires time.Time) { expired[i] = a.Passed(expires) && (dropLast || i < len(points)-1) })
@@ -162,10 +162,10 @@ func (a *Ager) span(runs []Run, i int, oneLogPack bool) Rewrite {
 	return Rewrite{}
 }
 
-// deadlines returns when run r must be rewritten however little that frees: a grace period after
-// each of its expiry dates, r.Inner and r.Last. If r.Inner precedes the writing of the run, only a
-// snapshot or clone kept that restore point, so its grace period starts at the writing. Otherwise
-// each deletion of an old snapshot would rewrite the whole volume.
+// deadlines returns when run r must be rewritten, even if little space is freed: a grace period
+// after each of its expiry dates, r.Inner and r.Last. If r.Inner is before r.Written, only a
+// snapshot or clone kept the expired restore point, and the grace period starts at r.Written.
+// Otherwise each deletion of an old snapshot would rewrite the whole volume.
 func (a *Ager) deadlines(r *Run) (inner, last time.Time) {
 	if !r.Inner.IsZero() {
 		inner = timeutil.Max(r.Inner, r.Written).Add(a.Terms.Grace())

@@ -260,8 +260,8 @@ func (x *inspection) compareHead(ctx context.Context) error {
 	return nil
 }
 
-// snapshots reads the volume's snapshot objects from the backup store. It rewrites a corrupt one
-// from the metadata service's copy, if there is one.
+// snapshots reads the volume's snapshot objects from the backup store. It rewrites a corrupt object
+// if the metadata service has a copy of the snapshot.
 func (x *inspection) snapshots(ctx context.Context) error {
 	names, err := x.at.Names(ctx)
 	if damaged(err) && x.record.Deletion == record.NotDeleting {

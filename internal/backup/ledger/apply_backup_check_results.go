@@ -141,9 +141,9 @@ func (l *Ledger) importPins(e *entry, c *pb.Check) {
 }
 
 // dateUnknown sets the name and deletion time of a volume that the cluster knows only from its
-// backup. Before cluster version 7 such a backup aged from its last restore point, so one found
-// during the upgrade keeps that age. One found later may belong to a volume that was lost with the
-// metadata, so it counts as deleted now.
+// backup. Before cluster version 7 such a backup aged from its last restore point, so a backup
+// found during the upgrade keeps that age. A backup found later may belong to a volume that was
+// lost with the metadata, so the volume counts as deleted now.
 func (l *Ledger) dateUnknown(e *entry, name string) {
 	if block.CheckName("volume", name) == nil {
 		e.Name = name

@@ -88,8 +88,8 @@ func (l *Ledger) detectConflict(seen []record.Token, newest record.TokenNumber) 
 }
 
 // mayWriteTokens reports whether the cluster may write ownership tokens and catalogs to the store.
-// If a cloned cluster shares the store, only the probable original may. The caller sets publishes
-// if this cluster has confirmed a token since its leader started, which a clone has not.
+// If a cloned cluster shares the store, only the probable original may write. The caller sets
+// publishes if this cluster has confirmed a token since its leader started; a clone never has.
 func (l *Ledger) mayWriteTokens(publishes bool) bool {
 	return l.ownership == record.Owned || l.ownership == record.Conflict && publishes
 }

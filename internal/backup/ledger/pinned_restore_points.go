@@ -170,8 +170,8 @@ func (l *Ledger) releaseOrigins(e *entry, which func(record.Origin) bool) {
 }
 
 // backupNeedsNoOrigin is called once e's backup no longer depends on the restore points that the
-// volume was cloned or restored from. It lets them expire, unless the volume still has data to copy
-// from them (K37). It reports whether the caller must clear the volume's Origin.
+// volume was cloned or restored from. Those points may then expire, unless the volume still has
+// data to copy from them (K37). The result says whether the caller must clear the volume's Origin.
 func (l *Ledger) backupNeedsNoOrigin(e *entry) (endOrigin bool) {
 	if e.needsOrigin() && !mutant.On(mutant.UnpinWhileLazy) {
 		return false

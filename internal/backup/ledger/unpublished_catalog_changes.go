@@ -59,8 +59,8 @@ func (e *entry) unpublished() bool {
 	return e.Revision > e.Published && (!e.excluded() || e.Published > 0 || e.Head != (record.Head{}))
 }
 
-// finishPublication is called once the metadata changes of e's volume are in the backup store. If
-// the volume was permanently deleted, its metadata was kept only for that, and is freed.
+// finishPublication is called once the metadata changes of e's volume are in the backup store. A
+// permanently deleted volume's metadata was kept only to be written there, and is now freed.
 func (e *entry) finishPublication() {
 	e.ChangedAt = time.Time{}
 	if e.State == record.Purged {

@@ -104,8 +104,8 @@ func Objects(ctx context.Context, at view.Volume) (int, error) {
 }
 
 // remove deletes all of a volume's objects from the backup store. Another process may finish the
-// deletion first, and a new backup of the volume may then begin. To spare its objects, remove calls
-// confirm after the listing and before each batch.
+// deletion first, and a new backup of the volume may then begin. To spare the new backup's objects,
+// remove calls confirm after the listing and before each batch.
 func remove(ctx context.Context, at view.Volume, confirm func() error) (removed int, err error) {
 	root := pack.Root(at.Cluster, at.ID)
 	var stages [lastStage + 1][]objstore.Key

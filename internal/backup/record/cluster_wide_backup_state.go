@@ -119,9 +119,9 @@ type Entry struct {
 // Changed is a volume whose latest metadata has yet to be written to the backup store.
 type Changed struct {
 	Record Record
-	// Volume has the settings and the wrapped keys. Its PGs is not a count: 1 means any number of
-	// groups. A permanently deleted volume has its last settings, or only its ID and name if the
-	// backup store has the settings already and only Record.Snapshots or Record.Deletion have changed.
+	// Volume has the settings and the wrapped keys. Volume.PGs is not a count: 1 means any number of
+	// groups. A permanently deleted volume has its last settings here. It has only its ID and name if
+	// the backup store already has the settings, and only Record.Snapshots or Record.Deletion changed.
 	Volume metadata.Volume
 }
 

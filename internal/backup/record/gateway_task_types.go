@@ -10,8 +10,9 @@ import (
 // TaskKind says what a task is to do. The numbers are part of the API.
 type TaskKind uint8
 
-// The kinds of backup tasks that the leader assigns to gateways. Each names the metadata calls that
-// the gateway makes for it. The first four concern the cluster, the others one volume.
+// The kinds of backup tasks that the leader assigns to gateways. Each comment names the metadata
+// calls that the task makes. The first four tasks concern the cluster, and later ones a single
+// volume.
 const (
 	// TaskClaim takes ownership of the backup store after a metadata recovery, by calling Claim.
 	TaskClaim TaskKind = 1
@@ -145,7 +146,7 @@ type Check struct {
 	Lost      []block.MomentNumber // pinned points that the store lacks
 	Origins   []Origin             // restore points of other volumes that the history depends on
 	// Unreadable says why the volume's backup cannot be read, or is empty. If it is set, Sources lists
-	// the volumes that this one was restored from, according to the store.
+	// the volumes that the checked volume was restored from, according to the store.
 	Unreadable string
 	Sources    []block.VolumeID
 	Content    bool     // all data was read

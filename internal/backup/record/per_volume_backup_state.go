@@ -239,8 +239,8 @@ type Record struct {
 	CheckedAt, VerifiedAt time.Time
 	// Suspect means that a reader could not find an object, so the backup must be checked.
 	Suspect bool
-	// Unreadable is why the last check could not read the history. While it is set, nothing expires
-	// in this backup or in the backups of Sources, the volumes that this one was made from.
+	// Unreadable is why the last check could not read the history. While it is set, nothing expires in
+	// this backup or in the backups of Sources, the volumes that this volume was made from.
 	Unreadable  string
 	Sources     []block.VolumeID
 	Damage      []Damage
@@ -271,8 +271,8 @@ const (
 	// Superseded: a session of this cluster wrote the pack, but a later session continued from an
 	// earlier pack. Ignore it.
 	Superseded
-	// Disowned: another cluster wrote the pack before this one took ownership of the backup store. The
-	// whole volume must be uploaded again.
+	// Disowned: another cluster wrote the pack before this cluster took ownership of the backup store.
+	// The whole volume must be uploaded again.
 	Disowned
 	// Foreign: an unknown writer stored the pack beyond the head. Report it, and store nothing.
 	Foreign

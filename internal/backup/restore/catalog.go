@@ -74,7 +74,7 @@ func (c *Client) ownCluster(ctx context.Context) (block.ClusterID, error) {
 
 // nameFromStore names the backups that the cluster does not know, using the catalogs and records in
 // the store. It reads a volume's record only if the catalog is damaged or omits the volume. A
-// backup that neither describes stays unnamed.
+// backup with no catalog entry and no record stays unnamed.
 func (c *Client) nameFromStore(ctx context.Context, all []Backup) error {
 	own, err := c.ownCluster(ctx)
 	catalogs := map[block.ClusterID]storedCatalog{}

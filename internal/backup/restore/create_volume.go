@@ -129,8 +129,8 @@ func (c *Client) prepare(ctx context.Context, p Point, name string, replaced met
 }
 
 // specFor returns the settings for a volume that is created from a restore point. The quorum is
-// zero if the source volume's is unknown. replaced is the volume that the new one replaces in a
-// rollback. If it is encrypted, the new volume gets its key holders.
+// zero if the source volume's quorum is unknown. In a rollback, replaced is the volume being rolled
+// back; if that volume is encrypted, its key holders pass to the new volume.
 func (c *Client) specFor(ctx context.Context, name string, from Backup, at pack.Moment, data *view.View,
 	replaced metadata.Volume) (metadata.VolumeSpec, error) {
 	o := &metadata.Origin{Store: from.At.Store.String(), Cluster: from.At.Cluster, Volume: from.At.ID, Name: from.Name, Moment: at.Number, Time: at.Time}
@@ -245,9 +245,9 @@ func (cr *creation) copyFirst(ctx context.Context) (metadata.Volume, error) {
 	return renamed, nil
 }
 
-// filledVolume creates the restored volume under a temporary name, and copies all its data. If an
-// interrupted command left such a volume behind, it is reused if complete. It can be complete,
-// because a gateway finishes an interrupted copy in order to back the volume up.
+// filledVolume creates the restored volume under a temporary name, and copies all its data. A
+// volume that an interrupted command left under that name is reused if it has all its data, which
+// happens when a gateway has finished the copy in order to back the volume up.
 func (cr *creation) filledVolume(ctx context.Context) (metadata.Volume, error) {
 	v, err := cr.Meta.Volume(ctx, cr.spec.Name)
 	switch {
@@ -280,8 +280,8 @@ func (cr *creation) filledVolume(ctx context.Context) (metadata.Volume, error) {
 	return v, nil
 }
 
-// unfinishedName returns the name that a volume has until it has all its data. A name that leaves no
-// room for the suffix is shortened, and a checksum keeps it apart from others with the same beginning.
+// unfinishedName returns the name that a volume has until it has all its data. A name that leaves
+// no room for the suffix is shortened, and gets a checksum so that similar names stay distinct.
 func unfinishedName(name string) string {
 	suffix := metadata.UnfinishedName
 	if len(name)+len(suffix) > maxNameLength {
@@ -351,8 +351,8 @@ func (cr *creation) storeFirstPoint(ctx context.Context, v metadata.Volume) erro
 	if err := objstore.Ensure(ctx, cr.Store, info.Name.Key(info.Cluster, info.Volume, pack.Log), object); err != nil || r == nil {
 		return err
 	}
-	// Record the pack as uploaded. This fails if a gateway has opened the volume; it then does so
-	// itself.
+	// Record the pack as uploaded. The call fails if a gateway has opened the volume, and that gateway
+	// then records the pack.
 	_, _ = cr.records().Advance(ctx, r.Record, record.Head{Pack: client.PackOf(info.Name), Point: client.PointOf(info.Moments[0])})
 	return nil
 }

@@ -58,7 +58,8 @@ func (c *Client) Open(ctx context.Context, b Backup) (Backup, error) {
 	return b, nil
 }
 
-// Find opens the backup of a volume. If the cluster has a volume of that name, that one is meant.
+// Find opens the backup of a volume. A name refers to the cluster's current volume, if there is
+// one.
 func (c *Client) Find(ctx context.Context, nameOrID string) (Backup, error) {
 	b, err := c.locate(ctx, nameOrID, "")
 	if err != nil {

@@ -120,9 +120,10 @@ func (c *Client) exact(b Backup, n pack.MomentNumber, at time.Time, lsn block.LS
 	return Point{Backup: b, Moment: m}, err
 }
 
-// PointAt finds the restore point with the number or at the time that ref names, in an open backup.
-// If the cluster has the volume, it first uploads the latest writes if the result depends on them.
-// If the store has lost the state at that time, it returns the last point before it with a Corrupt error.
+// PointAt finds, in an open backup, the restore point with the number or at the time that ref
+// names. If the cluster has the volume and the result depends on its latest writes, PointAt first
+// uploads those writes. If the store has lost the state at the requested time, PointAt returns the
+// last point before the loss, with a Corrupt error.
 func (c *Client) PointAt(ctx context.Context, b Backup, ref Ref) (Point, error) {
 	if ref.Point != 0 {
 		return c.exact(b, ref.Point, time.Time{}, 0)
@@ -214,7 +215,8 @@ func (c *Client) matching(ctx context.Context, h *view.History, at time.Time) ([
 }
 
 // beforeHistory returns the error for a requested time before a volume's first restore point. If
-// the volume was restored from another whose backup covers that time, the error suggests that one.
+// the volume was restored from a source whose backup covers that time, the error suggests the
+// source.
 func (c *Client) beforeHistory(ctx context.Context, b Backup, at time.Time) error {
 	first, err := b.History.First()
 	if err != nil {
@@ -229,9 +231,9 @@ func (c *Client) beforeHistory(ctx context.Context, b Backup, at time.Time) erro
 	return err
 }
 
-// preferSameName improves the hint in err, if it suggests restoring an earlier volume: it picks the
-// volume that had this name at the requested time. Each rollback passes the name to a new volume,
-// so after several, that need not be one from which the current volume descends.
+// preferSameName improves the hint in err, if the hint suggests restoring an earlier volume: it
+// picks the volume that had this name at the requested time. Each rollback passes the name to a new
+// volume, so after several rollbacks the volume picked need not be an ancestor of the current one.
 func (c *Client) preferSameName(ctx context.Context, err error, name string) error {
 	var e *earlierError
 	if !errors.As(err, &e) || !e.volume.wasCalled(name) {

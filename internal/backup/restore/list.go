@@ -131,7 +131,7 @@ func forEachBackup(ctx context.Context, all []Backup, limit int, f func(i int) e
 func Partial(err error) bool { return err == nil || errors.As(err, new(Failures)) }
 
 // volumes returns the volumes that have a directory in the store, without reading their histories.
-// They have a name only if the cluster or the store's catalog has one.
+// A volume's name is empty unless the cluster or the store's catalog knows it.
 func (c *Client) volumes(ctx context.Context) ([]Backup, error) {
 	locations, err := view.Volumes(ctx, c.Store)
 	if err != nil {

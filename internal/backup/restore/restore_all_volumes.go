@@ -269,8 +269,8 @@ func (r *clusterRestore) recreate(ctx context.Context, v *catalog.Volume, j *Clu
 }
 
 // checkRestored warns about settings missing from a volume that an earlier run of the command
-// restored. That run may have been killed before it applied them. But the operator may also have
-// changed them since, so checkRestored changes nothing. d may be nil.
+// restored. That run may have been killed before applying the settings, but the operator may also
+// have changed the settings since, so checkRestored changes nothing. d may be nil.
 func (r *clusterRestore) checkRestored(v *catalog.Volume, existing *metadata.Volume, d *description, j *ClusterVolume) {
 	var flags string
 	if d != nil && d.record != nil && existing.Limits == (metadata.Limits{}) {

@@ -173,7 +173,8 @@ func (c *Client) findSnapshot(ctx context.Context, b Backup, nameOrID, name stri
 	return of, n, result
 }
 
-// noSnapshot returns the error for a missing snapshot. It names an unrelated volume of the same name that has one.
+// noSnapshot returns the error for a missing snapshot. If another volume that had the same name has
+// the snapshot, the error points to that volume.
 func (c *Client) noSnapshot(ctx context.Context, b Backup, nameOrID, name string) error {
 	text := fmt.Sprintf("volume %s has no snapshot %s: see 'sextant snapshot list'", cmp.Or(b.Name, nameOrID), name)
 	var all []Summary

@@ -59,11 +59,12 @@ func (u Unlocker) history(ctx context.Context, of Backup) view.Unlock {
 }
 
 // inheritKeys sets up the keys of a volume that is restored from source, if source is encrypted.
-// The argument stored has the source's keys from the backup store, possibly with data keys that it
-// has since dropped. gone means that the cluster no longer has the source.
+// The argument stored has the source's keys from the backup store, which may include data keys that
+// the source has since dropped. gone means that the cluster no longer has the source.
 //
-// The new volume gets the source's key holders (the secrets that can unlock it). In a rollback, it
-// gets those of the encrypted volume that it replaces: the source may have since-removed ones (E8).
+// The new volume gets the source's key holders (the secrets that unlock it). A rollback of an
+// encrypted volume keeps that volume's holders instead, because the source may list holders since
+// removed (E8).
 func (c *Client) inheritKeys(ctx context.Context, spec *metadata.VolumeSpec, source *metadata.Volume, stored *metadata.Keys, gone bool,
 	replaced metadata.Volume) error {
 	if source.Keys == nil {

@@ -18,8 +18,8 @@ type description struct {
 	record *catalog.Record // nil if the settings are unknown
 	access *metadata.Access
 	keys   *metadata.Keys // nil if only the packs have them, or the volume is not encrypted
-	// outdated says why the volume's newest settings in the store cannot be read, if so. The access
-	// list is then empty, because an older one might admit a client that was since removed (K40).
+	// outdated is the error from reading the volume's newest settings in the store, or nil. After an
+	// error the access list is empty, because an older list might admit a removed client (K40).
 	outdated error
 }
 

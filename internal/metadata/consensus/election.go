@@ -28,9 +28,9 @@ const (
 	maxSkippedTerms = 1000
 )
 
-// runVoteGate lets this member stand for election as soon as voteGate allows it. If the data
-// directory is new, it then waits until a leader has brought the member up to date, and records
-// that on disk. It returns early if ctx is done.
+// runVoteGate lets this member stand for election as soon as voteGate allows. If the data directory
+// is new, runVoteGate then waits until a leader has brought the member up to date, and records on
+// disk that the member has caught up. It returns early if ctx is done.
 func (n *Node) runVoteGate(ctx context.Context) {
 	if !n.awaitVoteGate(ctx) {
 		return
@@ -133,9 +133,9 @@ func (n *Node) hasLiveLeader() bool {
 	return leader != "" && time.Since(n.raft.LastContact()) < n.cfg.Timing.Election
 }
 
-// forgetDeadLeader makes Raft forget a leader that it no longer hears from. Raft grants no vote while it knows
-// a leader. It forgets the leader only when it stands for election itself, which the vote gate may
-// not allow.
+// forgetDeadLeader makes Raft forget a leader that this member no longer hears from. Raft grants no
+// vote while it knows a leader, and normally forgets the leader only when this member stands for
+// election, which the vote gate may forbid.
 func (n *Node) forgetDeadLeader() {
 	if _, leader := n.raft.LeaderWithID(); leader != "" && !n.hasLiveLeader() && n.raft.ReloadableConfig().ElectionTimeout == never {
 		n.advanceToTerm(n.raft.CurrentTerm() + 1)

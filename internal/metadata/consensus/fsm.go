@@ -87,8 +87,8 @@ func (f *FSM) View(fn func(*state.State)) {
 	fn(f.mu.state)
 }
 
-// Pause runs the function others with the read lock released, so that Raft can apply commands
-// during a long scan. Call it only within View. The state may have been replaced when it returns.
+// Pause calls its argument with the read lock released, so that Raft can apply commands during a
+// long scan. Call it only within View. The state may have been replaced by the time Pause returns.
 func (f *FSM) Pause(others func()) {
 	f.mu.RUnlock()
 	defer f.mu.RLock()

@@ -25,9 +25,9 @@ type guardedLog struct {
 	base atomic.Pointer[raft.SnapshotMeta]
 }
 
-// DeleteRange deletes entries only if a snapshot covers them or they were never applied. Otherwise
-// it fails the member. Raft truncates the end of the log only when a leader has conflicting entries
-// there.
+// DeleteRange deletes entries only if a snapshot covers them or they were never applied. A request
+// to delete any other entry stops this member. Raft truncates the end of the log only when a leader
+// has conflicting entries there.
 func (g *guardedLog) DeleteRange(from, to uint64) error {
 	if applied := g.applied(); from <= applied && !mutant.On(mutant.TruncateApplied) {
 		newest, found, err := newestSnapshot(g.snapshots)
@@ -111,7 +111,7 @@ func (g *guardedLog) has(index, term uint64) bool {
 }
 
 // skipCovered removes from a leader's request the entries that this member's snapshot g.base
-// already covers. If they conflict with the snapshot, the leader has been rolled back, and
+// already covers. If those entries conflict with the snapshot, the leader has been rolled back, and
 // skipCovered leaves the request unchanged for Raft.
 func (g *guardedLog) skipCovered(r *raft.AppendEntriesRequest) {
 	b := g.base.Load()

@@ -75,9 +75,9 @@ type reporter struct {
 }
 
 // enoughReporters reports whether enough segment daemons have called to establish how far the log
-// was committed. That takes half of them, or daemons in two zones with at most one zone and one
-// more daemon missing. The second case exists because volumes survive a loss of that size, and the
-// lost zone may have most of the disks.
+// was committed. Half of the daemons are enough. So are daemons from two zones, if at most one zone
+// and one more daemon are missing: volumes survive a loss of that size, and the lost zone may have
+// most of the disks.
 func enoughReporters(all []*reporter) bool {
 	called, pending := make(map[block.Zone]bool), make(map[block.Zone]int)
 	missing, mostInZone := 0, 0

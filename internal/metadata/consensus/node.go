@@ -294,8 +294,8 @@ func (n *Node) Err() error {
 	}
 }
 
-// fail stops the member permanently, because it would diverge from the others if it continued. It
-// may be called from within Raft.
+// fail stops the member permanently, because its state would otherwise diverge from that of the
+// other members. It may be called from within Raft.
 func (n *Node) fail(err error) {
 	n.failOnce.Do(func() {
 		n.failure = err
@@ -305,8 +305,8 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// stopAfterFailure shuts Raft down when the member fails, so that the others elect another leader.
-// It runs until then or until Close.
+// stopAfterFailure shuts Raft down when this member fails, so that the other members elect a new
+// leader. It runs until then or until Close.
 func (n *Node) stopAfterFailure() {
 	select {
 	case <-n.background.Done():
@@ -319,8 +319,8 @@ func (n *Node) stopAfterFailure() {
 }
 
 const (
-	// handoverTimeout bounds how long a closing leader waits for another member to take over.
-	// Without a transfer, the others notice only after an election timeout.
+	// handoverTimeout bounds how long a closing leader waits for another member to take over. Without
+	// a handover, the cluster has no leader until an election timeout has passed.
 	handoverTimeout = time.Second
 	// drainTimeout bounds how long Close waits for outstanding Raft calls. They take longer only if
 	// the disk hangs.

@@ -104,9 +104,9 @@ func (s *localState) saveMembers(members int) {
 
 func (s *localState) mostMembers() int { return int(min(s.get(maxMembersKey), metadata.MaxMembers)) }
 
-// markLostHistory records that this member became the leader although it lacks entries that others
-// have seen committed. Its own entries have taken the place of the real ones, so the directory must
-// not be used again. markLostHistory returns an error that explains this.
+// markLostHistory records that this member became the leader although it lacks entries that other
+// processes have seen committed. Its own entries have taken the place of the committed entries, so
+// the directory must not be used again. markLostHistory returns an error that explains this.
 func (s *localState) markLostHistory(p metadata.Position) error {
 	if err := s.store.Set(lostHistoryKey, []byte(p.String())); err != nil {
 		s.log.Error("cannot save local state in the metadata directory", "err", err)

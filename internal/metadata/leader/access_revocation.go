@@ -141,7 +141,8 @@ func (f *fences) assign(h *metadata.Heartbeat, now time.Time) (ids [][]byte) {
 	for _, id := range f.due {
 		before := f.attempts[id]
 		if n := len(before); n > 0 {
-			// The daemon that last tried to fence may be unable to reach the copies, so others go first.
+			// The daemon that last tried to fence may be unable to reach the copies, so other daemons go
+			// first.
 			if last := before[n-1]; now.Sub(last.at) < fenceTimeout || last.Node == h.Node && now.Sub(last.at) < workerOpenTimeout {
 				continue
 			}

@@ -85,10 +85,9 @@ func (ld *Leader) unconfirmedNodes(v metadata.Volume) (nodes []string) {
 	return slices.Compact(nodes)
 }
 
-// shouldPauseOriginCopy reports whether a restored volume should stop copying data from the backup.
-// It should if a disk with one of its copies is too full for new groups, because the remaining
-// space is for client writes. A volume that cannot be used until it has all its data keeps copying
-// regardless.
+// shouldPauseOriginCopy reports whether a restored volume should stop copying data from the backup,
+// because a disk with one of its copies is too full for new groups. The remaining space is for
+// client writes. A volume that cannot be used until it has all its data keeps copying regardless.
 func (ld *Leader) shouldPauseOriginCopy(v metadata.Volume) (crowded bool) {
 	if !v.Origin.Needed() || v.Origin.Loose {
 		return false

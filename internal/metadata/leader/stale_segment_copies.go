@@ -161,7 +161,7 @@ func (ld *Leader) TrustGroup(ctx context.Context, id block.VolumeID, req *pb.Tru
 	dropsCopies := len(req.GetLost()) > 0 || len(req.GetVoters()) > 0
 	settles := dropsCopies || scl < pg.Reached || pg.GivenUp > 0
 	// After copies were declared lost, the next gateway must fence all remaining copies (R30). Keep
-	// that requirement if they are all still there, which is known if the request names no lost copy
+	// that requirement if no further copy is lost, which is certain if the request names no lost copy
 	// and was planned by metadata.PlanTrust (only such requests have a membership epoch).
 	keepFence := req.GetMembership() > 0 && !dropsCopies
 	switch {

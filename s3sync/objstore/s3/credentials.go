@@ -96,9 +96,9 @@ func (s *Store) credentials(ctx context.Context, doing string) (aws.Credentials,
 	return found, nil
 }
 
-// renewed discards credentials that the server rejected, and reports whether a retry with reloaded
-// ones may succeed. For static credentials, that is so if they have changed. Temporary credentials
-// change on every reload, so for them it is so only if the rejected ones had expired.
+// renewed discards credentials that the server rejected, reloads them, and reports whether a retry
+// may succeed. With static credentials it may if they have changed. Temporary credentials change on
+// every reload, so a retry may succeed only if the rejected credentials had expired.
 func (s *Store) renewed(ctx context.Context, rejected aws.Credentials, code string) bool {
 	if now, err := s.cache.Retrieve(ctx); err == nil && now == rejected {
 		s.cache.Invalidate()
