@@ -97,7 +97,8 @@ type Publication struct {
 	Index   metadata.LogIndex
 	// Settings are those that an operator has set, in the form that "cluster set" takes.
 	Settings []metadata.SettingText
-	// Entries are the live and trashed volumes, by id. It is empty if More is set.
+	// Entries are the live and trashed volumes, sorted by id, for the catalog. They are left out
+	// while More is set, because the catalog is written last.
 	Entries []Entry
 	// Changed are the volumes whose latest metadata has yet to be written to the backup store.
 	Changed []Changed
