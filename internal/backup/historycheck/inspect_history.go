@@ -24,7 +24,7 @@ type inspection struct {
 
 	found     record.Check
 	groupSize block.ByteCount
-	foreign   record.Pack           // the first pack of another cluster in the history
+	foreign   record.Pack           // a pack of another cluster; the first, if the history has any
 	faults    []view.Fault          // not yet confirmed
 	needed    map[objstore.Key]bool // the objects that the history consists of
 	cutOff    map[objstore.Key]bool // the objects of pinned points that were cut off from it
@@ -62,7 +62,7 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 	if err := x.comparePublished(ctx); err != nil {
 		return nil, err
 	}
-	return x, x.highestEpoch(ctx)
+	return x, x.listUnused(ctx)
 }
 
 // comparePublished checks the store's copy of the volume's metadata: its settings, snapshots, keys
@@ -113,7 +113,10 @@ func (x *inspection) history(ctx context.Context) (h *view.History, err error) {
 		return nil, err
 	}
 	s := &x.state
-	if s.Manifest == nil && len(s.Log) == 0 && s.Lost == (pack.Name{}) && s.Fallback.Err == nil {
+	if m := s.Manifest; (m == nil || len(m.Runs) == 0) && len(s.Log) == 0 && s.Lost == (pack.Name{}) && s.Fallback.Err == nil {
+		if m != nil && x.ours(m.Log) { // a reset has cut off everything, and stored no pack yet
+			x.found.End.Pack = client.PackOf(m.Log)
+		}
 		return nil, x.compareHead(ctx)
 	}
 	if h, err = view.Open(ctx, x.at); errors.Is(err, block.NotFound) && s.Fallback.Err != nil {
@@ -312,18 +315,27 @@ func (x *inspection) findGone() {
 	}
 }
 
-// highestEpoch finds the highest epoch among the volume's log packs and manifests, even unused
-// ones.
-func (x *inspection) highestEpoch(ctx context.Context) error {
+// listUnused looks at log packs and manifests that the history need not include. It finds their
+// highest epoch, and any pack of another cluster that would stop the next session (K31).
+func (x *inspection) listUnused(ctx context.Context) error {
+	var base pack.Name
+	if m := x.state.Manifest; m != nil {
+		base = m.Log
+	}
 	for _, f := range []pack.Folder{pack.Log, pack.Manifests} {
 		for o, err := range objstore.All(ctx, x.at.Store, pack.Root(x.at.Cluster, x.at.ID)+string(f)+"/", "") {
 			if err != nil {
 				return err
 			}
-			if n, ok := pack.ParseKey(o.Key); ok && x.key(n, f) == o.Key {
-				x.found.Epoch = max(x.found.Epoch, n.Epoch)
-				break
+			n, ok := pack.ParseKey(o.Key)
+			if !ok || x.key(n, f) != o.Key {
+				continue
 			}
+			x.found.Epoch = max(x.found.Epoch, n.Epoch)
+			if f != pack.Log || n.Epoch <= base.Epoch || n.Epoch < x.record.Head.Pack.Epoch {
+				break // the listing is newest first
+			}
+			x.ours(n)
 		}
 	}
 	return nil
