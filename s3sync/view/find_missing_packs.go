@@ -43,7 +43,22 @@ func (v Volume) Survey(ctx context.Context, r *packchain.Rule) (*packchain.Surve
 			return nil, err
 		}
 	}
+	s.skipGaps()
 	return &s.Survey, s.readHighest(ctx)
+}
+
+// skipGaps makes the next restore point's number follow the manifest's gaps, because lookups ignore
+// the points inside a gap. The history ends before that number if the session that recorded a gap
+// stored no pack, or if an older gateway continued it (K39).
+func (s *surveyor) skipGaps() {
+	if s.Manifest == nil {
+		return
+	}
+	for _, g := range s.Manifest.Gaps {
+		if s.End.Last+1 < g.Before {
+			s.End.Last, s.End.Incomplete = g.Before-1, true
+		}
+	}
 }
 
 // surveyor finds the readable objects of a volume's backup, and collects them in a Survey.

@@ -66,10 +66,13 @@ func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packcha
 		return nil, err
 	}
 	// The manifest marks lost packs by the time of the last restore point before them (m.Lost).
-	// Without such a point, record the range of missing restore point numbers instead, so that later
-	// compactions still know that objects were dropped.
-	if s.ForeignBase || last.Number == 0 && s.Lost != "" && gap.Next != 0 {
+	// Without such a point, record an empty gap instead, so that later compactions still know that
+	// objects were dropped. A wider one would hide the points of an older gateway, which counts from 1.
+	switch {
+	case s.ForeignBase:
 		m.Gaps, changed = append(m.Gaps, pack.Gap{After: last.Number, Before: gap.Next}), true
+	case last.Number == 0 && s.Lost != "" && gap.Next != 0:
+		m.Gaps, changed = append(m.Gaps, pack.Gap{After: gap.Next - 1, Before: gap.Next}), true
 	}
 	if last.Number != 0 && !slices.ContainsFunc(m.Lost, last.Time.Equal) {
 		m.Lost, changed = append(m.Lost, last.Time), true
