@@ -123,7 +123,8 @@ func (h *History) lastOf(l *layer) (last pack.Moment, err error) {
 const smallestStep = time.Minute
 
 // Matching returns the restore points that may have been current when the clock read t, oldest first.
-// There are several only if the clock was stepped (K35), and none if t precedes the history.
+// There are none if t precedes the history. Only if the clock was stepped (K35) can there be several,
+// or one that is dated after t.
 func (h *History) Matching(t time.Time) ([]pack.Moment, error) {
 	x := matcher{history: h, t: t}
 	for _, l := range h.layers {
@@ -200,9 +201,7 @@ func (x *matcher) later(taken time.Time) {
 	}
 }
 
-func (x *matcher) stepsBack(taken time.Time) bool {
-	return len(x.found) > 0 && x.next.Sub(taken) > smallestStep
-}
+func (x *matcher) stepsBack(taken time.Time) bool { return x.next.Sub(taken) > smallestStep }
 
 func (x *matcher) takePrevious() {
 	if x.unread != nil && x.err == nil {

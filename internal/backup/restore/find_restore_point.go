@@ -175,11 +175,15 @@ func (c *Client) lookup(ctx context.Context, b Backup, at time.Time) (pack.Momen
 	if err != nil {
 		return pack.Moment{}, err
 	}
-	switch len(all) {
-	case 0:
+	switch {
+	case len(all) == 0:
 		return pack.Moment{}, c.beforeHistory(ctx, b, at)
-	case 1:
+	case len(all) == 1 && !all[0].Taken().After(at):
 		return all[0], nil
+	case len(all) == 1:
+		return pack.Moment{}, block.Errorf(block.Invalid, "%s may be before the history of volume %s, or a clock was ahead when restore point %d "+
+			"was dated %s. To use that point, specify --point %[3]d instead of the time",
+			timeparse.Format(at), b.Name, all[0].Number, timeparse.Format(all[0].Taken()))
 	}
 	var choices []string
 	for _, m := range all {
@@ -191,14 +195,17 @@ func (c *Client) lookup(ctx context.Context, b Backup, at time.Time) (pack.Momen
 }
 
 // matching returns the restore points that may have been current at the given time. If all points
-// after the match are dated in the future, the clock must have been set back since they were taken.
-// The newest point is then a candidate too.
+// after the match, if any, are dated in the future, the clock must have been set back since they
+// were taken. The newest point is then a candidate too.
 func (c *Client) matching(ctx context.Context, h *view.History, at time.Time) ([]pack.Moment, error) {
 	all, err := h.Matching(at)
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return nil, err
 	}
-	match := all[len(all)-1]
+	var match pack.Moment
+	if len(all) > 0 {
+		match = all[len(all)-1]
+	}
 	last, err := h.Last()
 	if err != nil || last.Number == match.Number {
 		return all, err
