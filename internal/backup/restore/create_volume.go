@@ -238,8 +238,13 @@ func (cr *creation) copyFirst(ctx context.Context) (metadata.Volume, error) {
 	if err := cr.storeSource(ctx, v); err != nil {
 		cr.warn("the snapshots of volume %s can be found only by its id: %v", cr.from.Name, err)
 	}
-	renamed, err := cr.Meta.RenameVolume(ctx, v.ID.String(), name)
+	// Address the volume by its temporary name, so that a request that arrives late cannot undo a later
+	// rename. The price is that a request which is repeated after a lost reply fails.
+	renamed, err := cr.Meta.RenameVolume(ctx, v.Name, name)
 	if err != nil {
+		if now, failed := cr.Meta.Volume(ctx, v.ID.String()); failed == nil && now.Name == name && !now.Deleting {
+			return now, nil
+		}
 		return v, block.Wrap(block.KindOf(err), err, "volume %s has all its data, but could not be renamed to %s", v.Name, name)
 	}
 	return renamed, nil

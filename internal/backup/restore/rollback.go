@@ -48,7 +48,7 @@ func (c *Client) Rollback(ctx context.Context, ref Ref, o Options) (RolledBack, 
 			// A repair worker has a lease too, but does not count as a user (H2). Only the metadata
 			// service can tell them apart, so ask it with a no-op rename, which fails if the volume
 			// is in use.
-			_, err = c.Meta.RenameVolume(ctx, v.ID.String(), v.Name)
+			_, err = c.Meta.RenameVolume(ctx, v.Name, v.Name)
 		}
 		return err
 	})
@@ -123,20 +123,20 @@ func (c *Client) whenDetached(ctx context.Context, name string, request func() e
 // copySettings gives v the limits, backup setting and access list of the volume that it replaces. v
 // starts with its source's access list, which is outdated if the source is an earlier volume (C12).
 func (c *Client) copySettings(ctx context.Context, v, replaced metadata.Volume) (err error) {
-	id := v.ID.String()
+	name := v.Name // temporary, so a request that arrives after the rollback changes nothing
 	if l := replaced.Limits; l != v.Limits {
-		if _, err = c.Meta.ChangeVolume(ctx, id, metadata.VolumeChange{IOPS: &l.IOPS, Bandwidth: &l.Bandwidth}); err != nil {
+		if _, err = c.Meta.ChangeVolume(ctx, name, metadata.VolumeChange{IOPS: &l.IOPS, Bandwidth: &l.Bandwidth}); err != nil {
 			return err
 		}
 	}
 	if replaced.Unsaved {
-		if _, err = c.Meta.ChangeVolume(ctx, id, metadata.VolumeChange{Backup: new(bool)}); err != nil {
+		if _, err = c.Meta.ChangeVolume(ctx, name, metadata.VolumeChange{Backup: new(bool)}); err != nil {
 			return err
 		}
 	}
 	if !replaced.Access.Listed() {
 		if v.Access.Listed() {
-			_, err = c.Meta.ChangeAccess(ctx, id, metadata.AccessChange{All: true})
+			_, err = c.Meta.ChangeAccess(ctx, name, metadata.AccessChange{All: true})
 		}
 		return err
 	}
@@ -148,7 +148,7 @@ func (c *Client) copySettings(ctx context.Context, v, replaced metadata.Volume) 
 	if len(allow) == 0 {
 		allow = []metadata.Allowed{{Client: v.Name}} // a list cannot start empty; this entry is removed below
 	}
-	if v, err = c.Meta.ChangeAccess(ctx, id, metadata.AccessChange{Allow: allow}); err != nil {
+	if v, err = c.Meta.ChangeAccess(ctx, name, metadata.AccessChange{Allow: allow}); err != nil {
 		return err
 	}
 	var extra []string
@@ -158,7 +158,7 @@ func (c *Client) copySettings(ctx context.Context, v, replaced metadata.Volume) 
 		}
 	}
 	if len(extra) > 0 {
-		_, err = c.Meta.ChangeAccess(ctx, id, metadata.AccessChange{Disallow: extra})
+		_, err = c.Meta.ChangeAccess(ctx, name, metadata.AccessChange{Disallow: extra})
 	}
 	return err
 }
@@ -172,7 +172,7 @@ func (c *Client) replace(ctx context.Context, v, restored metadata.Volume) (form
 		}
 	}
 	err = c.whenDetached(ctx, v.Name, func() error {
-		_, err := c.Meta.ReplaceVolume(ctx, restored.ID.String(), v.Name, former)
+		_, err := c.Meta.ReplaceVolume(ctx, restored.Name, v.Name, former) // by name, as in copySettings
 		return err
 	})
 	if err == nil {
