@@ -1340,6 +1340,7 @@ type Op struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Generation uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"` // under which its sender looked at the store
 	Volume     []byte                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	Revision   uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"` // if not 0, the operation fails unless the volume's record has this revision
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Op_Begin
@@ -1412,6 +1413,13 @@ func (x *Op) GetVolume() []byte {
 		return x.Volume
 	}
 	return nil
+}
+
+func (x *Op) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 func (x *Op) GetBody() isOp_Body {
@@ -4338,13 +4346,14 @@ const file_internal_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x05spare\x18\v \x01(\bR\x05spare\x12\x1a\n" +
 	"\brevision\x18\f \x01(\x04R\brevision\x12\x1c\n" +
 	"\tpublished\x18\r \x01(\x04R\tpublished\x12\x18\n" +
-	"\aadopted\x18\x0e \x01(\bR\aadopted\"\xcc\n" +
+	"\aadopted\x18\x0e \x01(\bR\aadopted\"\xe8\n" +
 	"\n" +
 	"\x02Op\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x16\n" +
-	"\x06volume\x18\x02 \x01(\fR\x06volume\x120\n" +
+	"\x06volume\x18\x02 \x01(\fR\x06volume\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x120\n" +
 	"\x05begin\x18\n" +
 	" \x01(\v2\x18.sextant.backup.v1.BeginH\x00R\x05begin\x123\n" +
 	"\x06report\x18\v \x01(\v2\x19.sextant.backup.v1.ReportH\x00R\x06report\x126\n" +

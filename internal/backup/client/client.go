@@ -44,6 +44,24 @@ func (c *Client) change(ctx context.Context, g record.Generation, id block.Volum
 	return recordOf(c.send(ctx, pb.Backups_Change_FullMethodName, g, id, op))
 }
 
+// administer commits an operator's change to a volume's backup. The operation names the record's
+// revision, so that a copy of it that arrives late cannot undo or repeat what has happened since (K37).
+func (c *Client) administer(ctx context.Context, g record.Generation, id block.VolumeID, op *pb.Op) (r record.Record, err error) {
+	for {
+		seen, _, failed := c.Record(ctx, id)
+		switch {
+		case failed != nil:
+			return r, failed
+		case err != nil && uint64(seen.Revision) == op.GetRevision(): // something else is stale
+			return r, err
+		}
+		op = &pb.Op{Revision: uint64(seen.Revision), Body: op.GetBody()}
+		if r, err = recordOf(c.send(ctx, pb.Backups_Administer_FullMethodName, g, id, op)); !errors.Is(err, block.Stale) {
+			return r, err
+		}
+	}
+}
+
 func recordOf(reply *pb.ChangeReply, err error) (record.Record, error) {
 	return record.FromPB(reply.GetRecord(), record.Generation(reply.GetCluster().GetGeneration())), err
 }

@@ -67,13 +67,13 @@ func (c *Client) ReportForeign(ctx context.Context, seen record.Record, p record
 // or the backup is being deleted), Exists, NoSpace, Invalid.
 func (c *Client) Pin(ctx context.Context, id block.VolumeID, name string, p record.Point) (record.Record, error) {
 	op := &pb.Op{Body: &pb.Op_Pin{Pin: &pb.Pin{Snapshot: record.Snapshot{Name: name, Point: p}.PB()}}}
-	return recordOf(c.send(ctx, pb.Backups_Administer_FullMethodName, 0, id, op))
+	return c.administer(ctx, 0, id, op)
 }
 
 // Unpin removes a snapshot from the volume's backup record, if it is there. The caller first
 // deletes the snapshot's object from the store.
 func (c *Client) Unpin(ctx context.Context, id block.VolumeID, name string) error {
-	_, err := c.send(ctx, pb.Backups_Administer_FullMethodName, 0, id, &pb.Op{Body: &pb.Op_Unpin{Unpin: &pb.Unpin{Name: name}}})
+	_, err := c.administer(ctx, 0, id, &pb.Op{Body: &pb.Op_Unpin{Unpin: &pb.Unpin{Name: name}}})
 	return err
 }
 
@@ -122,11 +122,11 @@ func (c *Client) Compacted(ctx context.Context, seen record.Record, done record.
 // kinds: Held (a snapshot or clone exists, or another cluster uses the store), Behind (store
 // ownership was not confirmed recently, or pins may be unknown), Invalid (it has not expired).
 func (c *Client) BeginDelete(ctx context.Context, g record.Generation, id block.VolumeID, why record.Deletion) (record.Record, error) {
-	method := pb.Backups_Administer_FullMethodName
-	if why != record.Requested {
-		method = pb.Backups_Change_FullMethodName
+	op := &pb.Op{Body: &pb.Op_BeginDelete{BeginDelete: &pb.BeginDelete{Deletion: uint32(why)}}}
+	if why == record.Requested {
+		return c.administer(ctx, g, id, op)
 	}
-	return recordOf(c.send(ctx, method, g, id, &pb.Op{Body: &pb.Op_BeginDelete{BeginDelete: &pb.BeginDelete{Deletion: uint32(why)}}}))
+	return c.change(ctx, g, id, op)
 }
 
 // EndDelete reports that all objects of a backup are deleted. The leader drops the backup record,

@@ -27,6 +27,9 @@ func (l *Ledger) Apply(encoded []byte) (Effect, error) {
 	if err := proto.Unmarshal(encoded, op); err != nil {
 		return Effect{}, block.Wrap(block.Corrupt, err, "decoding a backup operation of %d bytes", len(encoded))
 	}
+	if e := l.entries[record.VolumeFromPB(op.GetVolume())]; e != nil && op.GetRevision() != 0 && record.Revision(op.GetRevision()) != e.Revision {
+		return Effect{}, block.Errorf(block.Stale, "the backup of volume %s has changed in the meantime; try again", e.label())
+	}
 	switch b := op.GetBody().(type) {
 	case nil:
 		return Effect{}, block.Errorf(block.Version, "a backup operation of an unknown type: install a newer Sextant")
