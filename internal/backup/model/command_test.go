@@ -122,6 +122,10 @@ func (w *world) snapshot(h *history, ref restore.Ref, name string) *invocation {
 		case isNow(ref):
 			w.checkCurrent(in, h, x.image)
 		}
+		if h.forgotten >= in.began { // a deletion of the backup may have followed, and be unfinished (K37)
+			h.maybe = append(h.maybe, name)
+			return
+		}
 		h.snapshots = append(h.snapshots, &snapshot{name: name, image: x.image, excused: excused})
 	})
 }

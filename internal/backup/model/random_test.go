@@ -155,6 +155,7 @@ var rare = []action{
 		}
 	}),
 	onSome(2, anyVolume, func(w *world, h *history) {
+		w.reap() // a running command may delete the object
 		if o := pick(w, w.data(h)); o.Size > 0 {
 			w.corrupt(h, o, w.dice.IntN(int(o.Size)))
 		}

@@ -1,0 +1,95 @@
+package model
+
+import "time"
+
+// leftovers are cases in which an interrupted or mistaken process leaves an unusual history behind.
+var leftovers = []directed{
+	{"copy-leaves-unused-pack", copyLeavesUnusedPack},
+	{"reset-stores-no-pack", func(w *world) { resetStoresNoPack(w, false) }},
+	{"reset-stores-no-pack-then-claim", func(w *world) { resetStoresNoPack(w, true) }},
+	{"first-point-while-clock-ahead", firstPointWhileClockAhead},
+	{"snapshot-before-unfinished-deletion", snapshotBeforeUnfinishedDeletion},
+}
+
+// A copy of the cluster stores a pack that readers ignore, because the original has more packs of that
+// epoch. One claim is enough to resume the backup (K31).
+func copyLeavesUnusedPack(w *world) {
+	db := w.begin(standard)
+	w.detach(db)
+	w.save(db, 2) // a new session, and so a fresh token
+	w.detach(db)
+	w.run(time.Second)
+	other := w.startDrill(w.copyMachines())[0]
+	late := w.holdWhere(func(r *request) bool { return r.from.cluster == w.drill && r.is("put", "/log/") })
+	w.use(db)
+	w.run(time.Second)
+	w.save(other, 0)
+	w.save(db, 0, 1)
+	w.detach(db)
+	w.open(late)
+	w.run(time.Second)
+	w.heal()
+	w.succeed(w.claim())
+	w.pass(5 * time.Minute)
+	w.save(db, 1)
+	if w.pass(5 * time.Minute); w.main.conflict() {
+		w.violate(converges, "after a claim, status reports %q", w.main.problems())
+	}
+	w.recover()
+}
+
+// A reset cuts off the whole history, and its gateway crashes before it stores a pack. The backup can
+// be adopted in that state, and the next session's restore points count (K39).
+func resetStoresNoPack(w *world, claim bool) {
+	w.boot(1, standard)
+	db := w.create("db")
+	w.save(db, 0)
+	w.detach(db)
+	late := w.holdWhere(func(r *request) bool { return r.is("put", "/log/") })
+	w.save(db, 1)
+	w.succeed(w.deleteBackup(db))
+	w.gateway().crash()
+	w.open(late) // this pack follows a deleted one, which an older gateway takes for a loss
+	w.refuseWhere(errTimeout, func(r *request) bool { return r.is("put", "/log/") })
+	old := w.main.startGateway(true)
+	w.attach(db, old, true)
+	if w.run(30 * time.Second); len(w.store.list("/manifest/")) == 0 {
+		panic("the gateway does not reset the backup")
+	}
+	old.crash()
+	if w.heal(); claim {
+		w.disturb()
+		w.succeed(w.claim())
+	}
+	w.recover()
+}
+
+// A volume's first restore point is labeled a year ahead. A lookup of a time after the clock's
+// correction offers that point, whether or not another has followed (K35).
+func firstPointWhileClockAhead(w *world) {
+	w.compactAt = threePacks
+	w.boot(1, standard)
+	w.stepClock(365 * day)
+	w.run(10 * time.Second)
+	db := w.create("db")
+	w.save(db, 0)
+	w.stepClock(0)
+	w.pass(time.Hour)
+	w.succeed(w.export(db, db.now()))
+	for range 4 { // the later ones are read from runs
+		w.pass(time.Hour)
+		w.audit()
+		w.save(db, 1, 2)
+	}
+}
+
+// A deletion of a backup is committed but not finished when an earlier snapshot command exits. The
+// snapshot goes with the backup (K37).
+func snapshotBeforeUnfinishedDeletion(w *world) {
+	db := w.begin(standard)
+	w.snapshot(db, db.now(), "s")
+	w.run(10 * time.Second)
+	w.refuseWhere(errTimeout, func(r *request) bool { return r.is("put", "/catalog/") })
+	w.finish(w.deleteBackup(db))
+	w.recover()
+}
