@@ -61,13 +61,7 @@ func (m *Machine) Change() Change {
 // newSetAnswers reports whether a write quorum of the new set of copies has stored the membership
 // change and is still connected. A copy that has caught up may have failed since (R26).
 func (m *Machine) newSetAnswers() bool {
-	next, answering := m.cfg.Quorum.Sets[1], 0
-	for _, i := range next.Members {
-		if m.installed.Has(i) && m.members[i].serving() {
-			answering++
-		}
-	}
-	return answering >= next.Write
+	return m.cfg.Quorum.NewSetWrites(m.installed & m.votes((*member).serving))
 }
 
 // reconfigure adopts a configuration that the metadata service has decided. Committed records stay

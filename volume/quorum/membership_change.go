@@ -158,6 +158,9 @@ func (c *Config) OldSettled(installed Votes) bool {
 	return len(old.Members)-installed.in(old) < old.Write || mutant.On(mutant.SyncPointBeforeInstall)
 }
 
+// NewSetWrites reports whether, during a membership change, v holds a write quorum of the new set.
+func (c *Config) NewSetWrites(v Votes) bool { return v.in(c.Sets[1]) >= c.Sets[1].Write }
+
 // SyncPoint returns the LSN that the new set must reach (P* of rule R26). It is the highest SCL
 // among the members of the old set that have installed this configuration. OldSettled must be true,
 // and the SCLs must have been reported after the installation. Every record acknowledged by the old
