@@ -246,15 +246,21 @@ func (w *Writer) fail(err error) {
 func (w *Writer) run() {
 	defer close(w.done)
 	for range w.wake {
-		for {
-			n, err := w.sink.send(&w.out)
-			if err != nil {
-				w.fail(err)
-				break
-			}
-			if w.sent(n) {
-				break
-			}
+		w.sendAll()
+	}
+}
+
+// sendAll writes until nothing is queued or the connection fails. Unlike Flush, it waits for the
+// peer. The caller must have the right to write, and loses it.
+func (w *Writer) sendAll() {
+	for {
+		n, err := w.sink.send(&w.out)
+		if err != nil {
+			w.fail(err)
+			return
+		}
+		if w.sent(n) {
+			return
 		}
 	}
 }
