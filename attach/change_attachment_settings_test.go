@@ -72,7 +72,7 @@ func TestA13DiskKeepsItsGateway(t *testing.T) {
 // opening the volume. A change to another gateway must not wait for it.
 func TestA13ChangeGatewaysWhileDialing(t *testing.T) {
 	asked := make(chan struct{}, 1)
-	b := nbdtest.NewBackend(nbd.Export{Name: "vol1", Canonical: canonical, Size: block.MiB})
+	b := nbdtest.NewBackend(nbd.Export{Name: "vol1", Canonical: canonical, Description: description, Size: block.MiB})
 	b.OnOpen = func(ctx context.Context, _ string) error {
 		select {
 		case asked <- struct{}{}:

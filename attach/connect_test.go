@@ -51,13 +51,22 @@ func wantRefusal(t *testing.T, cfg Config, kind block.Kind, message string) {
 // canonical is the canonical export name from a gateway that supports client names.
 const canonical = "853a8229/me"
 
+// description is how released gateways describe a volume.
+const description = "sextant volume of 1 MiB"
+
 // gateway starts a server for the named volume. If refusal is not nil, opening the volume fails
 // with it.
 func gateway(t *testing.T, volume string, refusal error) greet.Address {
 	t.Helper()
-	b := nbdtest.NewBackend(nbd.Export{Name: volume, Canonical: canonical, Size: block.MiB})
+	b := nbdtest.NewBackend(nbd.Export{Name: volume, Canonical: canonical, Description: description, Size: block.MiB})
 	b.OnOpen = func(context.Context, string) error { return refusal }
 	return greet.Address(nbdtest.Serve(t, nbd.Config{Backend: b}).Addr)
+}
+
+// serveExport starts an NBD server with one export.
+func serveExport(t *testing.T, e nbd.Export) greet.Address {
+	t.Helper()
+	return greet.Address(nbdtest.Serve(t, nbd.Config{Backend: nbdtest.NewBackend(e)}).Addr)
 }
 
 // listener calls f for each accepted connection, and keeps the connections open until the test
@@ -105,7 +114,7 @@ func TestGatewayThatRefuses(t *testing.T) {
 	held := gateway(t, "vol1", block.Errorf(block.Held, "volume vol1 is held by gateway g3"))
 	away := gateway(t, "vol1", block.Errorf(block.Unavailable, "the metadata service does not answer"))
 	old := gateway(t, "vol1", block.Errorf(block.NotFound, "no such export"))
-	nameless := greet.Address(nbdtest.Serve(t, nbd.Config{Backend: nbdtest.NewBackend(nbd.Export{Name: "vol1", Size: block.MiB})}).Addr)
+	nameless := serveExport(t, nbd.Export{Name: "vol1", Description: description, Size: block.MiB})
 	secret := greet.Address(nbdtest.Serve(t, nbd.Config{Backend: nbdtest.NewBackend(), TLS: &tls.Config{}, RequireTLS: true}).Addr)
 	foreign := listener(t, func(c net.Conn) { _, _ = c.Write([]byte(strings.Repeat("SSH-2.0 ", 4))) })
 	for _, r := range []struct {

@@ -1,18 +1,19 @@
 package attach
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sextantdisk/sextant/attach/greet"
 	"github.com/sextantdisk/sextant/attach/nbdlink"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/nbd"
-	"github.com/sextantdisk/sextant/nbd/nbdtest"
 )
 
 // creatingDriver is a fake driver that creates nbd3, and records its flags.
@@ -72,12 +73,43 @@ func TestA15KernelSeesNoWriteCache(t *testing.T) {
 }
 
 // TestA15OtherServersAreRefused covers a server like nbdkit, which accepts any export name and
-// repeats it. It may have a write cache, so the kernel must not get its socket.
+// repeats it, even if it passes on a gateway's description. It may have a write cache, so the kernel
+// must not get its socket.
 func TestA15OtherServersAreRefused(t *testing.T) {
-	b := nbdtest.NewBackend(nbd.Export{Name: "vol1", Canonical: "vol1/me/new", Size: block.MiB})
-	other := greet.Address(nbdtest.Serve(t, nbd.Config{Backend: b}).Addr)
-	wantRefusal(t, Config{Gateways: []greet.Address{other}}, block.Mismatch,
-		"the NBD server on "+string(other)+" is not a Sextant gateway: check --gateway")
+	for _, text := range []string{"", description} {
+		other := serveExport(t, nbd.Export{Name: "vol1", Canonical: "vol1/me/new", Description: text, Size: block.MiB})
+		wantRefusal(t, Config{Gateways: []greet.Address{other}}, block.Mismatch,
+			"the NBD server on "+string(other)+" is not a Sextant gateway: check --gateway")
+	}
+}
+
+// TestA15ReconnectRefusesOtherServers covers another NBD server on a gateway's address. It repeats
+// the export name of a reconnect, just as a gateway does. The helper must refuse it, also as a new
+// setting, and must still accept a gateway.
+func TestA15ReconnectRefusesOtherServers(t *testing.T) {
+	const export = "vol1/me/7"
+	other := []greet.Address{serveExport(t, nbd.Export{Name: "vol1", Canonical: export, Description: "a file", Size: block.MiB})}
+	refusal := "the NBD server on " + string(other[0]) + " is not a Sextant gateway: check --gateway"
+	k := &Supervisor{
+		cfg: Config{Volume: "vol1", Client: "me", Gateways: other, Named: other,
+			Driver: failingDriver{errors.New("the driver was asked")}, Logger: slog.New(slog.DiscardHandler)},
+		device: sysfs(t, nil), export: export, start: time.Now(), tuned: true,
+		events: make(chan event, 16), changes: make(chan changeRequest), done: make(chan struct{}),
+	}
+	k.device.ID, k.device.Attachment = "vol1", "7"
+	k.machine, _ = newStateMachine(1, 0, true, 0)
+	k.setStatus("", "the helper was restarted")
+	ctx, end := supervise(t, k)
+	defer end()
+	testutil.Eventually(t, "the reconnect to be refused", func() bool { return strings.HasSuffix(k.Status().Last, refusal) })
+
+	if err := k.Change(ctx, Settings{Gateways: other, Named: other}); !errors.Is(err, block.Mismatch) || err.Error() != refusal {
+		t.Errorf("change to the other server: %v, want: %s", err, refusal)
+	}
+	both := []greet.Address{other[0], serveExport(t, nbd.Export{Name: "vol1", Canonical: export, Description: description, Size: block.MiB})}
+	if err := k.Change(ctx, Settings{Gateways: both, Named: both}); err != nil {
+		t.Errorf("change to a list with a gateway: %v", err)
+	}
 }
 
 func TestA16ReadAheadIsRaised(t *testing.T) {

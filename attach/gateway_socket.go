@@ -195,8 +195,8 @@ func tryGateways(gateways []greet.Address, open func(greet.Address) (*socket, gr
 }
 
 // openNamed opens the volume under an NBD export name that also identifies this machine (A6). It
-// rejects two kinds of server that cannot interpret such a name: an old gateway, and a third-party
-// NBD server, which accepts any name and may have a write cache (A15).
+// rejects two kinds of server that cannot interpret such a name: an old gateway, and a proxy that
+// passes on a gateway's description, but repeats any name and may have a write cache (A15).
 func (k *Supervisor) openNamed(ctx context.Context, gateway greet.Address) (*socket, greet.Export, error) {
 	name := k.cfg.name(k.cfg.Volume, greet.NewAttachment)
 	s, e, err := open(ctx, gateway, name)
@@ -204,7 +204,7 @@ func (k *Supervisor) openNamed(ctx context.Context, gateway greet.Address) (*soc
 	switch {
 	case err == nil && e.Name == name: // a gateway never returns NewAttachment
 		s.shutdown()
-		return nil, e, block.Errorf(block.Mismatch, "the NBD server on %s is not a Sextant gateway: check --gateway", gateway)
+		return nil, e, errNotGateway(gateway)
 	case err == nil && !strings.Contains(e.Name, "/"):
 		s.shutdown()
 		old = true

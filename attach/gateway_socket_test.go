@@ -23,7 +23,7 @@ import (
 func tlsGateway(t *testing.T, ca *certstest.CA) *nbdtest.Running {
 	t.Helper()
 	f, _ := ca.Gateway()
-	b := nbdtest.NewBackend(nbd.Export{Name: "vol1", Canonical: canonical, Size: 8 * block.MiB})
+	b := nbdtest.NewBackend(nbd.Export{Name: "vol1", Canonical: canonical, Description: description, Size: 8 * block.MiB})
 	return nbdtest.Serve(t, nbd.Config{Backend: b, TLS: f.TLS(), RequireTLS: true})
 }
 

@@ -485,6 +485,9 @@ func (k *Supervisor) probe(ctx context.Context) {
 	})
 }
 
+// open connects to an export, and returns a socket for the kernel. It refuses any NBD server other
+// than a gateway, because such a server may have a write cache, which the kernel would never flush
+// (A15). Error kinds: any from greet.Go.
 func open(ctx context.Context, gateway greet.Address, export string) (*socket, greet.Export, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -492,11 +495,19 @@ func open(ctx context.Context, gateway greet.Address, export string) (*socket, g
 	if err != nil {
 		return nil, e, err
 	}
+	if !e.Sextant {
+		c.Close()
+		return nil, e, errNotGateway(gateway)
+	}
 	s, err := newSocket(c)
 	if err != nil {
 		return nil, e, block.Wrap(block.Unavailable, err, "the connection to gateway %s", gateway)
 	}
 	return s, e, nil
+}
+
+func errNotGateway(server greet.Address) error {
+	return block.Errorf(block.Mismatch, "the NBD server on %s is not a Sextant gateway: check --gateway", server)
 }
 
 // verify starts a test read from the device, whose completion shows that the new socket works. If

@@ -31,6 +31,10 @@ const (
 // ReadOnly is NBD_FLAG_READ_ONLY, the bit in Export.Flags that makes the kernel refuse writes.
 const ReadOnly = uint16(2)
 
+// DescriptionPrefix starts the NBD_INFO_DESCRIPTION of every volume, in all releases. It is part of
+// the protocol, because clients recognize a gateway by it (A15).
+const DescriptionPrefix = "sextant volume of "
+
 // Export is a gateway's description of a volume.
 type Export struct {
 	Size  block.ByteCount
@@ -38,6 +42,8 @@ type Export struct {
 	Name  string // the gateway's permanent name for the volume, or empty
 	// Others lists the other machines that use the volume through this gateway.
 	Others []string
+	// Sextant is set if the server has identified itself as a gateway, with DescriptionPrefix.
+	Sextant bool
 }
 
 // greetingTimeout is how long a gateway may take to send its NBD greeting to a client that wants a
@@ -181,7 +187,9 @@ func (e *Export) parseInfo(info []byte) {
 	case protocol.NEGOTIATION_TYPE_INFO_NAME:
 		e.Name = string(info[2:])
 	case protocol.NEGOTIATION_TYPE_INFO_DESCRIPTION:
-		if _, names, used := strings.Cut(string(info[2:]), ", in use by "); used {
+		description := string(info[2:])
+		e.Sextant = strings.HasPrefix(description, DescriptionPrefix)
+		if _, names, used := strings.Cut(description, ", in use by "); used {
 			e.Others = strings.Split(names, ", ")
 		}
 	}

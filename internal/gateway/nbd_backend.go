@@ -55,7 +55,7 @@ func (b *backend) List(ctx context.Context, caller nbd.Caller) ([]nbd.Export, er
 
 func export(v metadata.Volume, size block.ByteCount) nbd.Export {
 	return nbd.Export{
-		Name: v.Name, Description: "sextant volume of " + size.String(), Size: size,
+		Name: v.Name, Description: greet.DescriptionPrefix + size.String(), Size: size,
 		MinBlock: 1, PreferredBlock: block.Size,
 	}
 }
