@@ -170,6 +170,10 @@ func (w *harness) Invoke(_ context.Context, _ string, req, reply any) error {
 		out.Cluster = w.sched.Cluster(env).PB()
 		if get, _ := req.(*backuppb.GetRequest); get.GetPublication() {
 			env.Ledger.Publication(out)
+		} else if get.GetVolume() != nil {
+			if r, ok := env.Ledger.Record(record.VolumeFromPB(get.GetVolume())); ok {
+				out.Records = append(out.Records, r.PB())
+			}
 		} else {
 			env.Ledger.Page(record.VolumeFromPB(get.GetAfter()), out)
 		}
