@@ -3,7 +3,9 @@ package restore_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,6 +61,42 @@ func TestRestoreKeepsSixCopies(t *testing.T) {
 			t.Errorf("in a cluster of five nodes: %+v, %v", made.Volume.Quorum, err)
 		}
 		f.wantSaid("has 3 copies")
+	})
+}
+
+// failsOnce fails the first request to create a volume.
+type failsOnce struct {
+	restore.Metadata
+	err error
+}
+
+func (m *failsOnce) CreateVolume(ctx context.Context, s metadata.VolumeSpec) (metadata.Volume, error) {
+	if err := m.err; err != nil {
+		m.err = nil
+		return metadata.Volume{}, err
+	}
+	return m.Metadata.CreateVolume(ctx, s)
+}
+
+// TestUnansweredRestoreKeepsSixCopies checks that a metadata service that does not answer is not
+// taken for a lack of nodes, whether or not the source volume's number of copies is known.
+func TestUnansweredRestoreKeepsSixCopies(t *testing.T) {
+	withCluster(t, func(t *testing.T, f *fixture) {
+		_, first, _ := f.create("v")
+		gone := newWriter(t, f.store, block.ClusterID{9}, block.VolumeID{9}, "gone")
+		refs := []restore.Ref{{Volume: "v", Time: first.Time}, {Volume: gone.at.ID.String(), Time: f.write(gone).Time}}
+		for _, cause := range []error{
+			metadata.FromStatus(metadata.ToStatus(context.DeadlineExceeded)),
+			metadata.FromStatus(metadata.ToStatus(&metadata.Redirect{Reason: "knows no leader"})),
+		} {
+			for _, ref := range refs {
+				f.Meta = &failsOnce{f.meta, cause}
+				made, err := f.Restore(f.ctx, ref, "new", restore.Options{ClusterLost: true})
+				if !errors.Is(err, cause) || strings.Contains(err.Error(), "copies") {
+					t.Fatalf("restoring %s after %q: %+v, %v", ref.Volume, cause, made.Volume.Quorum, err)
+				}
+			}
+		}
 	})
 }
 

@@ -166,7 +166,7 @@ func (c *Client) specFor(ctx context.Context, name string, from Backup, at pack.
 // if the source volume's copy count is unknown, or the cluster is too small even with all nodes up.
 func (cr *creation) createVolume(ctx context.Context) (metadata.Volume, error) {
 	v, err := cr.Meta.CreateVolume(ctx, cr.spec)
-	if !errors.Is(err, block.Unavailable) || ctx.Err() != nil || cr.quorumGiven || cr.spec.Quorum != metadata.DefaultQuorum {
+	if !tooFewNodes(err) || ctx.Err() != nil || cr.quorumGiven || cr.spec.Quorum != metadata.DefaultQuorum {
 		return v, err
 	}
 	nodes, failed := cr.Meta.Nodes(ctx)
@@ -178,11 +178,21 @@ func (cr *creation) createVolume(ctx context.Context) (metadata.Volume, error) {
 	}
 	spec := cr.spec
 	spec.Quorum = threeCopies
-	if v, failed := cr.Meta.CreateVolume(ctx, spec); failed == nil {
-		cr.warn("volume %s has 3 copies: the cluster cannot place 6", cr.name)
-		return v, nil
+	if v, failed = cr.Meta.CreateVolume(ctx, spec); tooFewNodes(failed) {
+		return v, err
 	}
-	return v, err
+	if failed == nil {
+		cr.warn("volume %s has 3 copies: the cluster cannot place 6", cr.name)
+	}
+	return v, failed
+}
+
+// tooFewNodes reports whether the metadata leader has refused to create a volume because it cannot
+// place the copies. A call that no leader has answered is also Unavailable, but says nothing about
+// the nodes, and may even have created the volume.
+func tooFewNodes(err error) bool {
+	unanswered := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.As(err, new(*metadata.Redirect))
+	return errors.Is(err, block.Unavailable) && !unanswered
 }
 
 // holdsSixCopies reports whether the nodes can hold six copies, two per zone, when all are active.
