@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -47,6 +48,21 @@ func (e Event) Upgraded() Event {
 		}
 	}
 	return e
+}
+
+// LegacyBackupBegun is the format of EventBackupBegun below EventCodeLevel. Its arguments are the gateway
+// and the directory. Released leaders have no other record of which gateway has started the backup.
+const LegacyBackupBegun = "gateway %s has begun it in %s"
+
+// IsLastLegacyEvent reports whether the newest of the events about e's subject has e's text. That is
+// how released leaders recognize a repeated request.
+func IsLastLegacyEvent(events []Event, e Event) bool {
+	for _, last := range slices.Backward(events) {
+		if last.Subject == e.Subject {
+			return last.What == e.What
+		}
+	}
+	return false
 }
 
 // legacyCommand matches a sextant command line in an old release's advice text, up to punctuation.

@@ -3,6 +3,8 @@ package leader
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -68,6 +70,10 @@ func (b *backupReports) list() (all []metadata.BackupTrouble) {
 	return all
 }
 
+// beginRequestSetting is a text setting that no command shows or sets. It identifies the request that
+// set backup-begun, and is stored from metadata.EventCodeLevel on.
+const beginRequestSetting = "backup-begun-request"
+
 // BeginBackup commits that the backup has been started in dir, which must be the configured
 // location. Only the first gateway to ask may create the cluster's directory there (K25). That
 // gateway may ask again, because the reply can get lost. Error kinds: Exists (another gateway asked
@@ -75,36 +81,28 @@ func (b *backupReports) list() (all []metadata.BackupTrouble) {
 func (ld *Leader) BeginBackup(ctx context.Context, gateway, dir string) error {
 	ld.beginBackupMu.Lock()
 	defer ld.beginBackupMu.Unlock()
-	// Never reword this event. A leader recognizes a retried request by comparing this text with the
-	// stored event, and leaders of release 7f5571e6 write and compare the same text.
-	begun := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s has begun it in %s", gateway, dir)
+	request := fmt.Sprintf("%x", sha256.Sum256([]byte(gateway+"\x00"+dir)))
+	legacy := NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, metadata.LegacyBackupBegun, gateway, dir)
 	var texts setting.Texts
 	var events []metadata.Event
-	ld.fsm.View(func(st *state.State) { texts, events = st.Texts(), st.Events() })
+	var level uint32
+	ld.fsm.View(func(st *state.State) { texts, events, level = st.Texts(), st.Events(), st.Level() })
 	switch {
 	case texts[setting.Backup.Name] != dir:
 		return block.Errorf(block.Invalid, "the backup store is set to %q, not %q", texts[setting.Backup.Name], dir)
-	case texts[setting.BackupBegun.Name] == dir:
-		if previous := lastEvent(events, begun.GetSubject()); previous.What == begun.GetWhat() {
-			return nil
-		}
+	case texts[setting.BackupBegun.Name] != dir: // this is the first request
+	case texts[beginRequestSetting] == request, metadata.IsLastLegacyEvent(events, metadata.EventFromPB(legacy)):
+		return nil
+	default:
 		return block.Errorf(block.Exists, "another gateway has already started the backup in %s", dir)
 	}
-	_, err := ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_SetSettings{SetSettings: &pb.SetSettings{
-		Settings: []*pb.SettingValue{{Name: setting.BackupBegun.Name, Text: dir}},
-		Events:   []*pb.Event{begun},
-	}}})
-	return err
-}
-
-// lastEvent returns the newest event about subject, or the zero Event if there is none.
-func lastEvent(events []metadata.Event, subject string) metadata.Event {
-	for _, e := range slices.Backward(events) {
-		if e.Subject == subject {
-			return e
-		}
+	set := &pb.SetSettings{Settings: []*pb.SettingValue{{Name: setting.BackupBegun.Name, Text: dir}}, Events: []*pb.Event{legacy}}
+	if level >= metadata.EventCodeLevel { // below it, an older leader could set backup-begun and leave the request stale
+		set.Settings = append(set.Settings, &pb.SettingValue{Name: beginRequestSetting, Text: request})
+		set.Events[0] = NewEvent(metadata.EventBackupBegun, metadata.SubjectBackup, "gateway %s started the backup in %s", gateway, dir)
 	}
-	return metadata.Event{}
+	_, err := ld.raft.Propose(ctx, &pb.Command{Body: &pb.Command_SetSettings{SetSettings: set}})
+	return err
 }
 
 // ReportBackupTrouble records a gateway's report of whether it can upload backups.
