@@ -79,7 +79,7 @@ func (r *Reader) open(size block.ByteCount, fetch Fetch, decode func([]byte) (*I
 	} else if stored, err = fetch(at.offset, at.length); err != nil {
 		return nil, err
 	}
-	b, err := p.decompress(stored, at.sum, plain)
+	b, err := p.decompress(stored, at.sum, make([]byte, 0, plain))
 	if err != nil {
 		return nil, err
 	}
@@ -88,12 +88,13 @@ func (r *Reader) open(size block.ByteCount, fetch Fetch, decode func([]byte) (*I
 	return p, err
 }
 
-// decompress verifies the checksum of stored, and decompresses it to at most n bytes.
-func (p *Pack) decompress(stored []byte, sum block.Sum, n block.ByteCount) ([]byte, error) {
+// decompress verifies the checksum of stored, and decompresses it into the empty buffer to. The
+// result may not exceed that buffer's capacity.
+func (p *Pack) decompress(stored []byte, sum block.Sum, to []byte) ([]byte, error) {
 	if block.Checksum(stored) != sum {
 		return nil, block.Errorf(block.Corrupt, "%d bytes of the backup object are damaged", len(stored))
 	}
-	b, err := p.zip.DecodeAll(stored, make([]byte, 0, n))
+	b, err := p.zip.DecodeAll(stored, to)
 	if err != nil {
 		return nil, block.Wrap(block.Corrupt, err, "decompressing %d bytes of the backup object", len(stored))
 	}
@@ -113,7 +114,7 @@ func (p *Pack) TableFrom(part *Part, fetch Fetch) (*Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := p.decompress(stored, part.table.sum, part.expanded)
+	b, err := p.decompress(stored, part.table.sum, make([]byte, 0, part.expanded))
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/sextantdisk/sextant/internal/block"
 )
@@ -87,10 +88,19 @@ func (p *Pack) Data(t *Table, wants []Want, visit func(w Want, data []byte) erro
 	return nil
 }
 
+// chunkBuffer has room for the largest chunk after decompression.
+type chunkBuffer [int(maxChunk) * block.Size]byte
+
+// chunkBuffers are reused because a read of scattered blocks decompresses a whole chunk for each block,
+// and would otherwise allocate faster than the garbage collector frees.
+var chunkBuffers = sync.Pool{New: func() any { return new(chunkBuffer) }}
+
 // Decode decompresses and verifies the stored bytes of a span. Each wanted block is passed either
 // to visit, or to damaged with an error of kind Corrupt. Decode stops at the first error from
-// either callback, and returns it.
+// either callback, and returns it. The data is valid until visit returns.
 func (p *Pack) Decode(t *Table, s Span, stored []byte, visit func(w Want, data []byte) error, damaged func(w Want, why error) error) error {
+	buffer, _ := chunkBuffers.Get().(*chunkBuffer)
+	defer chunkBuffers.Put(buffer)
 	last := -1
 	var plain []byte
 	var unreadable error
@@ -98,7 +108,7 @@ func (p *Pack) Decode(t *Table, s Span, stored []byte, visit func(w Want, data [
 		r := &t.Runs[w.Run]
 		if r.chunk != last {
 			c := &t.chunks[r.chunk]
-			plain, unreadable = p.chunk(c, stored[c.offset-s.Offset:][:c.length])
+			plain, unreadable = p.chunk(c, stored[c.offset-s.Offset:][:c.length], buffer)
 			last = r.chunk
 		}
 		var err error
@@ -139,14 +149,14 @@ func checkBlocks(r *Run, w Want, data []byte, visit func(Want, []byte) error, da
 	return nil
 }
 
-// chunk decompresses a chunk's stored bytes. It does not verify the checksum of an uncompressed
-// chunk: the per-block checksums cover the same bytes, and locate damage more precisely.
-func (p *Pack) chunk(c *chunk, stored []byte) ([]byte, error) {
+// chunk decompresses a chunk's stored bytes into buffer. It does not verify the checksum of an
+// uncompressed chunk: the per-block checksums cover the same bytes, and locate damage more precisely.
+func (p *Pack) chunk(c *chunk, stored []byte, buffer *chunkBuffer) ([]byte, error) {
 	if !c.compressed {
 		return stored, nil
 	}
 	n := block.ByteCount(c.blocks) * block.Size
-	b, err := p.decompress(stored, c.sum, n)
+	b, err := p.decompress(stored, c.sum, buffer[:0:n])
 	if err == nil && block.ByteCount(len(b)) != n {
 		err = block.Errorf(block.Corrupt, "a chunk of %d blocks decompresses to %d bytes", c.blocks, len(b))
 	}
