@@ -30,8 +30,9 @@ const (
 	// forward an upload. Such a proxy shows no progress meanwhile, so the wait for the reply is
 	// extended by the body's size divided by this rate.
 	forwardRate = 128 * block.KiB
-	// idleConnections is enough for a gateway's concurrent PUTs, GETs and DELETEs.
-	idleConnections = 64
+	// idleConnections is enough for the most concurrent requests of any operation: backup list reads
+	// 32 packs of each of 16 volumes. With fewer, each burst would connect and shake hands again.
+	idleConnections = 512
 )
 
 var errStalled = errors.New("timed out")
@@ -50,7 +51,7 @@ func newWatchedClient(base aws.HTTPClient, c clock.Clock) watchedClient {
 		b = awshttp.NewBuildableClient()
 	}
 	return watchedClient{clock: c, next: b.WithTransportOptions(func(t *http.Transport) {
-		t.MaxIdleConnsPerHost = idleConnections
+		t.MaxIdleConns, t.MaxIdleConnsPerHost = idleConnections, idleConnections
 		// Use HTTP/1.1, which has one request per connection at a time. The socket's byte counts
 		// then measure that request's progress, and cancelling the request closes a dead
 		// connection.
