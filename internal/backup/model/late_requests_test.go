@@ -48,7 +48,7 @@ func deletionArrivesLate(w *world) {
 	w.save(db, 1)
 	w.run(time.Second)
 	w.succeed(w.snapshot(db, db.now(), "s"))
-	w.pass(10 * time.Minute)
+	w.run(2 * lateBy)
 	w.recover()
 }
 

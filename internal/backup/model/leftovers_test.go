@@ -73,6 +73,7 @@ func firstPointWhileClockAhead(w *world) {
 	w.run(10 * time.Second)
 	db := w.create("db")
 	w.save(db, 0)
+	w.detach(db)
 	w.stepClock(0)
 	w.pass(time.Hour)
 	w.succeed(w.export(db, db.now()))
