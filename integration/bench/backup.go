@@ -2,11 +2,14 @@ package bench
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
 )
 
 // CompareBackup measures how much a backup slows down writes. The backup store is a directory in
@@ -17,22 +20,52 @@ func CompareBackup(ctx context.Context, c Config) (all []Cost, err error) {
 		return nil, block.Wrap(block.Unavailable, err, "making the store")
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(store)) }()
+	return compareCost(ctx, c, c.adjust(costScale), backupFeature(store))
+}
+
+// backupFeature is a backup to the directory store.
+func backupFeature(store string) feature {
 	jobs := jobsNamed("randwrite-qd1", "randwrite-qd32", "write-1m-qd8", "randrw-qd16")
-	return compareCost(ctx, c, c.adjust(costScale), feature{name: "a backup", jobs: jobs, lag: backupLag, begin: func(ctx context.Context, s server) error {
-		_, err := s.cluster.Sextant(ctx, "cluster", "set", "backup="+store, "keep-seconds=1h")
+	begin := func(ctx context.Context, s server) error {
+		if _, err := s.cluster.Sextant(ctx, "cluster", "set", "backup="+store, "keep-seconds=1h"); err != nil {
+			return err
+		}
+		return awaitBackup(ctx, s) // keep the initial upload out of the measurement
+	}
+	return feature{name: "a backup", jobs: jobs, begin: begin, lag: backupLag, settle: awaitBackup}
+}
+
+// awaitBackup waits until the store has every write, and the gateway has used almost no CPU time for
+// a second, so that it is not compacting either.
+func awaitBackup(ctx context.Context, s server) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	for {
+		before, err := s.cpu()
 		if err != nil {
 			return err
 		}
-		for lag := time.Second; err != nil || lag > 0; { // keep the initial upload out of the measurement
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(time.Second):
-			}
-			lag, err = backupLag(ctx, s)
+		if !clock.Sleep(ctx, clock.Real(), time.Second) {
+			return block.Wrap(block.Unavailable, ctx.Err(), "waiting for the backup to catch up")
 		}
-		return nil
-	}})
+		after, err := s.cpu()
+		if err != nil {
+			return err
+		}
+		text, err := s.cluster.Sextant(ctx, "volume", "show", volumeName, "--output", "json")
+		if err != nil {
+			return err
+		}
+		var v struct {
+			Backup struct{ State metadata.BackupState } `json:"backup_status"`
+		}
+		if err := json.Unmarshal(text, &v); err != nil {
+			return block.Wrap(block.Corrupt, err, "the output of volume show")
+		}
+		if v.Backup.State == metadata.BackupComplete && after-before <= 5*tick {
+			return nil
+		}
+	}
 }
 
 // backupLag returns how long data has been waiting for upload.

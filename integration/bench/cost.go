@@ -28,6 +28,9 @@ type feature struct {
 	begin func(context.Context, server) error
 	// lag, if not nil, is sampled after each round with the feature.
 	lag func(context.Context, server) (time.Duration, error)
+	// settle, if not nil, waits for the work that a round with the feature has left behind. Both
+	// clusters share the machine, so that work would slow down the next round, or the next job.
+	settle func(context.Context, server) error
 }
 
 // costScale is the scale of overhead measurements.
@@ -102,6 +105,13 @@ func (x *feature) compare(ctx context.Context, progress io.Writer, sides []serve
 		if err != nil {
 			return s, err
 		}
+		if i == 0 {
+			lag, err := x.finishRound(ctx, sides[0])
+			if err != nil {
+				return s, err
+			}
+			s.Lag = max(s.Lag, lag)
+		}
 		after, err := sides[i].cpu()
 		if err != nil {
 			return s, err
@@ -109,18 +119,22 @@ func (x *feature) compare(ctx context.Context, progress io.Writer, sides []serve
 		cpu[i] += after - before
 		ops[i] += m.ops() * sc.runtime.Seconds()
 		got[i][j.Name] = append(got[i][j.Name], m)
-		if i == 0 && x.lag != nil {
-			lag, err := x.lag(ctx, sides[0])
-			if err != nil {
-				return s, err
-			}
-			s.Lag = max(s.Lag, lag)
-		}
 		fmt.Fprintf(progress, "%s: %s: %.0f a second\n", j.Title, []string{"with " + x.name, "without"}[i], m.ops())
 	}
 	s.With, s.Without = median(got[0][j.Name]).ops(), median(got[1][j.Name]).ops()
 	s.CPU, s.Plain = time.Duration(float64(cpu[0])/ops[0]), time.Duration(float64(cpu[1])/ops[1])
 	return s, nil
+}
+
+// finishRound returns the lag at the end of a round with the feature, after waiting for it to settle.
+func (x *feature) finishRound(ctx context.Context, s server) (lag time.Duration, err error) {
+	if x.lag != nil {
+		lag, err = x.lag(ctx, s)
+	}
+	if err == nil && x.settle != nil {
+		err = x.settle(ctx, s)
+	}
+	return lag, err
 }
 
 // cpu returns the CPU time that the gateway has used so far.

@@ -3,6 +3,7 @@
 package bench
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -64,6 +65,25 @@ func TestCompareMeasuresBothServers(t *testing.T) {
 	var again Run
 	if err := json.Unmarshal(text, &again); err != nil || len(again.Results) != 2 || again.Results[0].Ours.Write.Ops != run.Results[0].Ours.Write.Ops {
 		t.Errorf("%+v, %v", again, err)
+	}
+}
+
+// TestRoundsWaitForTheBackup checks that the benchmark can tell when the backup has caught up.
+func TestRoundsWaitForTheBackup(t *testing.T) {
+	c, store := Config{Sextant: cluster.Build(t), Dir: t.TempDir(), Progress: io.Discard}, t.TempDir()
+	x := backupFeature(store)
+	x.jobs, x.lag = x.jobs[:1], nil // the lag is gone if an overloaded machine lets the volume close first
+	x.settle = func(ctx context.Context, s server) error {
+		if err := awaitBackup(ctx, s); err != nil {
+			return err
+		}
+		if lag, err := backupLag(ctx, s); err == nil && lag > 0 {
+			t.Errorf("the next round begins with a lag of %v", lag)
+		}
+		return nil
+	}
+	if all, err := compareCost(t.Context(), c, scale{16 * block.MiB, 200 * time.Millisecond, 1}, x); err != nil || len(all) != 1 {
+		t.Errorf("%+v, %v", all, err)
 	}
 }
 
