@@ -2,6 +2,7 @@ package torture
 
 import (
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -74,9 +75,12 @@ func (o *operator) commands(r report) (all []string) {
 	}
 	all = expand(all, "VOLUME", volumes)
 	all = expand(all, "NODE,…", []string{strings.Join(dead, ",")})
-	// "node replace NODE" is general advice. A node that can be replaced is named in its own problem.
-	return slices.DeleteFunc(all, func(c string) bool { return strings.Contains(c, "NODE") || strings.Contains(c, "GROUP") })
+	// The remaining placeholders are in general advice, such as "node replace NODE" (a node that can be
+	// replaced is named in its own problem), or stand for a machine that the operator does not have.
+	return slices.DeleteFunc(all, anyPlaceholder.MatchString)
 }
+
+var anyPlaceholder = regexp.MustCompile(` (NODE|GROUP|HOST)\b`)
 
 // expand repeats each command that has the placeholder, once for each value.
 func expand(commands []string, placeholder string, values []string) (all []string) {

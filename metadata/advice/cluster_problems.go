@@ -47,7 +47,8 @@ func memberProblems(st metadata.Status) []metadata.Problem {
 			what = fmt.Sprintf("has 1 member left of %d: if its data directory is lost too, the metadata must be recovered from the segment daemons",
 				st.MostMembers)
 		}
-		all = append(all, metadata.NewProblem(metadata.ProblemMembersTooFew, "metadata", what, "add members on empty directories: `sextant metadata --join`"))
+		all = append(all, metadata.NewProblem(metadata.ProblemMembersTooFew, "metadata", what,
+			"add members on empty directories: `sextant metadata --id NAME --data DIR --listen HOST:PORT --join MEMBER:PORT`"))
 	}
 	return all
 }

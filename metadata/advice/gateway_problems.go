@@ -46,7 +46,7 @@ func Warnings(st metadata.Status) (all []metadata.Problem) {
 			case metadata.NoticeClientCertificates: // only a warning: the client may already have a renewed certificate
 				add(metadata.ProblemClientCertificateExpiring,
 					fmt.Sprintf("a certificate of its clients (%s) %s; a client cannot reconnect with an expired one", noticeNames(n), expiry(n.Left)),
-					"renew each (`sextant cert renew`) and copy it to the client; this warning ends when the client reconnects")
+					"renew each (`sextant cert renew DIR`) and copy it to the client; this warning ends when the client reconnects")
 			}
 		}
 	}
@@ -75,7 +75,7 @@ func gatewayProblems(gateways []metadata.Gateway) (all []metadata.Problem) {
 
 func gatewayCertificate(id metadata.GatewayID, where string, left time.Duration) metadata.Problem {
 	return gatewayProblem(metadata.ProblemCertificateExpiring, id, "one of its certificates ("+where+") "+expiry(left),
-		"run `sextant cert renew`, then copy the certificate to the path that the gateway's log names; no restart is needed")
+		"run `sextant cert renew DIR`, then copy the certificate to the path that the gateway's log names; no restart is needed")
 }
 
 func expiry(left time.Duration) string {
@@ -105,7 +105,7 @@ func certificates(st metadata.Status) (all []metadata.Problem) {
 				when = "expires today, or has expired"
 			}
 			all = append(all, harmless(metadata.NewProblem(metadata.ProblemCertificateExpiring, subject, "its cluster certificate "+when,
-				"run `sextant cert renew`, then copy the certificate to its --certs directory; no restart is needed")))
+				"run `sextant cert renew DIR`, then copy the certificate to its --certs directory; no restart is needed")))
 		}
 	}
 	for _, m := range st.Members {

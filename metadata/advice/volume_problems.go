@@ -305,7 +305,7 @@ func keyProblems(vs metadata.VolumeStatus) (all []metadata.Problem) {
 	v := &vs.Volume
 	giveKey := func(id metadata.GatewayID) string {
 		return fmt.Sprintf("give gateway %s the secret of a key holder (`sextant volume key list %s`) with --volume-keys, "+
-			"or add the gateway's key as a holder (`sextant volume key add`)", id, v.Name)
+			"or add the gateway's key as a holder (`sextant volume key add %[2]s HOLDER`)", id, v.Name)
 	}
 	if vs.Counters[metadata.CounterKeysRefused] > 0 {
 		all = append(all, volumeProblem(metadata.ProblemVolumeKeysRefused, v.Name,
