@@ -73,7 +73,8 @@ func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 		policy = a.SpareKeep()
 	}
 	policy = cmp.Or(policy, retention.DefaultPolicy)
-	hold := !c.Adopted && !mutant.On(mutant.ExpireBeforePinsRebuilt)
+	// Until a reset has marked another cluster's restore points, they would seem to supersede ours (K39).
+	hold := !c.Adopted && !mutant.On(mutant.ExpireBeforePinsRebuilt) || r.Claimed && r.Repair().Reset
 	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Pins: client.Pins(&r), Hold: hold}, nil
 }
 

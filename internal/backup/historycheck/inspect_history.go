@@ -62,7 +62,15 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 	if err := x.comparePublished(ctx); err != nil {
 		return nil, err
 	}
-	return x, x.listUnused(ctx)
+	if err := x.listUnused(ctx); err != nil {
+		return nil, err
+	}
+	// Another cluster's packs can hide this one's. The head must not move back for that reason, because
+	// it tells the reset which restore points are this cluster's (K39).
+	if x.foreign != (record.Pack{}) && x.found.End.Pack.Compare(r.Head.Pack) < 0 {
+		x.found.End = r.Head
+	}
+	return x, nil
 }
 
 // comparePublished checks the store's copy of the volume's metadata: its settings, snapshots, keys

@@ -5,6 +5,7 @@ import "time"
 // leftovers are cases in which an interrupted or mistaken process leaves an unusual history behind.
 var leftovers = []directed{
 	{"copy-leaves-unused-pack", copyLeavesUnusedPack},
+	{"copy-compacts-detached-volume", copyCompactsDetachedVolume},
 	{"reset-stores-no-pack", func(w *world) { resetStoresNoPack(w, false) }},
 	{"reset-stores-no-pack-then-claim", func(w *world) { resetStoresNoPack(w, true) }},
 	{"first-point-while-clock-ahead", firstPointWhileClockAhead},
@@ -35,6 +36,23 @@ func copyLeavesUnusedPack(w *world) {
 	if w.pass(5 * time.Minute); w.main.conflict() {
 		w.violate(converges, "after a claim, status reports %q", w.main.problems())
 	}
+	w.recover()
+}
+
+// A copy of the cluster compacts its own packs into the history. The original's volume is detached, so
+// the check after the claim precedes the reset. The original's restore points stay (K39).
+func copyCompactsDetachedVolume(w *world) {
+	db := w.begin(standard)
+	w.detach(db)
+	w.pass(5 * time.Minute)
+	w.audit()
+	tokens := w.holdWhere(func(r *request) bool { return r.from.cluster == w.main && r.is("list", "/token/") })
+	other := w.startDrill(w.copyMachines())[0]
+	w.save(other, 0, 1, 0, 1)
+	if w.run(3 * time.Minute); len(w.store.list("/manifest/")) == 0 {
+		panic("the copy does not compact")
+	}
+	w.open(tokens)
 	w.recover()
 }
 
