@@ -53,6 +53,9 @@ type Merged struct {
 	// rewriting the run without its expired restore points would free (K36). Each is zero if
 	// unknown.
 	Written, Measured time.Time
+	// Shadowed is set if the compaction also dropped the block versions that the following log pack
+	// overwrites, unless a retained restore point needs them.
+	Shadowed bool
 }
 
 // Points summarizes the complete restore points in a run (the output of one compaction).
@@ -161,7 +164,7 @@ func (m *Manifest) Encode() ([]byte, error) {
 	}
 	for _, r := range m.Runs {
 		x := &packpb.Run{Level: uint32(r.Level), First: uint64(r.First), Last: uint64(r.Last), Points: r.Points.toPB()}
-		x.Written, x.Measured = toSeconds(r.Written), toSeconds(r.Measured)
+		x.Written, x.Measured, x.Shadowed = toSeconds(r.Written), toSeconds(r.Measured), r.Shadowed
 		for _, f := range r.Files {
 			x.Files = append(x.Files, &packpb.File{Name: f.Name.toPB(), Size: uint64(f.Size), FirstGroup: uint32(f.FirstGroup), LastGroup: uint32(f.LastGroup)})
 		}
@@ -225,7 +228,7 @@ func manifestFrom(p *packpb.Manifest) (*Manifest, error) {
 	}
 	for _, x := range p.GetRuns() {
 		r := Merged{Level: int(x.GetLevel()), First: MomentNumber(x.GetFirst()), Last: MomentNumber(x.GetLast())}
-		r.Written, r.Measured = fromSeconds(x.GetWritten()), fromSeconds(x.GetMeasured())
+		r.Written, r.Measured, r.Shadowed = fromSeconds(x.GetWritten()), fromSeconds(x.GetMeasured()), x.GetShadowed()
 		for _, f := range x.GetFiles() {
 			r.Files = append(r.Files, File{
 				Name: nameFrom(f.GetName()), Size: block.ByteCount(f.GetSize()),

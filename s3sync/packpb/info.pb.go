@@ -773,6 +773,7 @@ type Run struct {
 	Points        *Points                `protobuf:"bytes,5,opt,name=points,proto3" json:"points,omitempty"`      // absent if an older program wrote the manifest
 	Written       int64                  `protobuf:"varint,6,opt,name=written,proto3" json:"written,omitempty"`   // Unix time, by the committed date; 0 if unknown
 	Measured      int64                  `protobuf:"varint,7,opt,name=measured,proto3" json:"measured,omitempty"` // likewise: when expiry last measured what a rewrite would free
+	Shadowed      bool                   `protobuf:"varint,8,opt,name=shadowed,proto3" json:"shadowed,omitempty"` // the versions that the following log pack overwrites were dropped
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -854,6 +855,13 @@ func (x *Run) GetMeasured() int64 {
 		return x.Measured
 	}
 	return 0
+}
+
+func (x *Run) GetShadowed() bool {
+	if x != nil {
+		return x.Shadowed
+	}
+	return false
 }
 
 // Points summarizes the complete restore points that a run keeps.
@@ -1170,7 +1178,7 @@ const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"\x04gaps\x18\f \x03(\v2\x14.sextant.pack.v1.GapR\x04gaps\"3\n" +
 	"\x03Gap\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x16\n" +
-	"\x06before\x18\x02 \x01(\x04R\x06before\"\xd9\x01\n" +
+	"\x06before\x18\x02 \x01(\x04R\x06before\"\xf5\x01\n" +
 	"\x03Run\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
@@ -1178,7 +1186,8 @@ const file_s3sync_packpb_info_proto_rawDesc = "" +
 	"\x05files\x18\x04 \x03(\v2\x15.sextant.pack.v1.FileR\x05files\x12/\n" +
 	"\x06points\x18\x05 \x01(\v2\x17.sextant.pack.v1.PointsR\x06points\x12\x18\n" +
 	"\awritten\x18\x06 \x01(\x03R\awritten\x12\x1a\n" +
-	"\bmeasured\x18\a \x01(\x03R\bmeasured\"\xb2\x02\n" +
+	"\bmeasured\x18\a \x01(\x03R\bmeasured\x12\x1a\n" +
+	"\bshadowed\x18\b \x01(\bR\bshadowed\"\xb2\x02\n" +
 	"\x06Points\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +

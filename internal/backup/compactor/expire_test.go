@@ -129,6 +129,26 @@ func TestK36TrimInNewestPack(t *testing.T) {
 	w.keepsPromise()
 }
 
+// TestK36IncompletePointAfterSnapshot: the snapshot keeps the run's last complete point forever, but
+// not the versions that were written after it.
+func TestK36IncompletePointAfterSnapshot(t *testing.T) {
+	w := newHarness(t, retention.Policy{All: time.Hour, Days: 3 * day})
+	w.put(writes(0, 0, 8))
+	w.pins = append(w.pins, 1)
+	w.edit = func(m *pack.Moment) { m.Lacks = "a group" }
+	w.put(writes(0, 0, 1))
+	w.edit = nil
+	w.put(writes(0, 0, 1))
+	w.idle(9 * day)
+	if stored := w.stored(); slices.Contains(stored, 9) {
+		t.Errorf("writes %v are stored, although no restore point needs write 9", stored)
+	}
+	w.keepsPromise()
+	if next := w.compact().Next; !next.IsZero() {
+		t.Errorf("another compaction is due in %v", next.Sub(w.terms.Date))
+	}
+}
+
 // TestK36SmallChangesDoNotRewriteTheVolume writes one block a day, and rotates daily snapshots that
 // outlive the retention.
 func TestK36SmallChangesDoNotRewriteTheVolume(t *testing.T) {

@@ -43,7 +43,7 @@ func (s *step) rewrite(ctx context.Context, m *merge) (pack.Merged, error) {
 	}
 	w := &runWriter{
 		c: s.Compactor, info: m.newest.Info, points: kept, damaged: map[*input][]view.Gap{},
-		run: pack.Merged{First: m.first, Last: m.last, Points: summarize(kept), Written: s.terms.Date, Measured: s.terms.Date},
+		run: pack.Merged{First: m.first, Last: m.last, Points: summarize(kept), Written: s.terms.Date, Measured: s.terms.Date, Shadowed: m.shadowed},
 	}
 	if len(kept) > sharedPoints {
 		err = w.finishPack(ctx)

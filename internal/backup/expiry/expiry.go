@@ -104,14 +104,12 @@ func (a *Ager) Examine(r *pack.Merged, points []pack.Moment, next time.Time, fin
 			x.Last = expires
 		}
 	})
-	if tail && !next.IsZero() {
-		// The versions after the last restore point expire too. Ignore that date if this is the newest
-		// run and was written later: that rewrite already dropped those that the log packs overwrite.
-		if expires := next.Add(a.Terms.Policy.All); !final || r.Written.Before(expires.Truncate(time.Second)) {
-			expires = timeutil.Max(expires, r.Written)
-			note(expires)
-			x.Last = timeutil.MinNonZero(x.Last, expires)
-		}
+	// Those versions expire too. The newest run has none left to free once it has dropped the ones that
+	// the log overwrites.
+	if tail && !next.IsZero() && (!final || !r.Shadowed) {
+		expires := timeutil.Max(next.Add(a.Terms.Policy.All), r.Written)
+		note(expires)
+		x.Last = timeutil.MinNonZero(x.Last, expires)
 	}
 	return x
 }
