@@ -76,11 +76,13 @@ type attempt struct {
 
 // NewScheduler returns a new Raft leader's Scheduler. started is when the leader's process started.
 func NewScheduler(env *Env, started time.Time) *Scheduler {
-	return &Scheduler{
+	s := &Scheduler{
 		started: started, began: env.Elapsed, ticked: env.Elapsed, firstToken: env.Ledger.last + 1,
 		reports:  make(map[block.VolumeID]record.Report),
 		gateways: make(map[metadata.GatewayID]poller), attempts: make(map[taskKey]*attempt), overdue: make(map[block.VolumeID]overdueUpload),
 	}
+	s.assumeOverdue(env)
+	return s
 }
 
 // date returns the time against which backups expire (K36). It follows the wall clock, but catches

@@ -47,6 +47,8 @@ type Holder struct {
 	Legacy       bool          // it runs a release without backup sessions
 	// NotRenewed is set if the gateway's lag is unknown, as it has renewed no lease with this leader.
 	NotRenewed bool
+	// Lag is the age of the oldest write that the store lacked at the gateway's last lease renewal.
+	Lag time.Duration
 	// CaughtUp is set if the gateway had nothing left to upload at its last lease renewal.
 	CaughtUp bool
 }

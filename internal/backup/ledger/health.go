@@ -253,7 +253,7 @@ func (s *Scheduler) overdueHealth(env *Env, e *entry, r *report) {
 	case h.NotRenewed && (h.Active || h.SinceRenewal < grace):
 		r.add(finding{false, "the metadata service has a new leader, which does not know yet whether the backup of %s is current", "wait a few seconds"}, e, "")
 	case h.Active:
-	case e.Incomplete || inherited || env.detachedFor(e, h) >= grace:
+	case e.Incomplete || inherited || env.detachedFor(e, h)+h.Lag >= grace:
 		capable := s.hasCapableGateway(env, upload)
 		if !capable && e.volume.Keys != nil {
 			flush = "no running gateway has the keys; run: `sextant backup flush VOLUME --with KEY`"
@@ -321,7 +321,26 @@ func (s *Scheduler) Opening(env *Env, id block.VolumeID) {
 	if e == nil || env.Ledger.settings.Address == "" || e.Final || e.Unproven || !e.hasGroups() {
 		delete(s.overdue, id)
 	} else if s.overdueFor(env, e) == 0 {
-		s.overdue[id] = overdueUpload{since: env.Elapsed - env.detachedFor(e, env.holder(e)), opening: e.Opened, point: s.newestPoint(env, e)}
+		h := env.holder(e)
+		age := env.detachedFor(e, h) + h.Lag
+		if h.NotRenewed {
+			age = unknownAge
+		}
+		s.overdue[id] = overdueUpload{since: env.Elapsed - age, opening: e.Opened, point: s.newestPoint(env, e)}
+	}
+}
+
+// unknownAge is the assumed age of writes that the store may have lacked since before an election.
+const unknownAge = maxCounted
+
+// assumeOverdue replaces the overdue uploads that only the previous leader knew. If an open volume has
+// no restore point since it was opened, its backup may lack earlier writes of any age.
+func (s *Scheduler) assumeOverdue(env *Env) {
+	for id := range env.Ledger.existing {
+		e := env.Ledger.entries[id]
+		if writable(e.volume) && e.hasGroups() && !e.Unproven && e.Opened > 1 && e.Head.Point.LSN.Epoch() < e.Opened {
+			s.overdue[id] = overdueUpload{since: env.Elapsed - unknownAge, opening: e.Opened - 1, point: e.Head.Point.Number}
+		}
 	}
 }
 

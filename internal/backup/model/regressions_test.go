@@ -19,6 +19,9 @@ var regressions = []directed{
 	{"clock-set-back-while-idle", clockSetBackWhileIdle},
 	{"creation-arrives-late", creationArrivesLate},
 	{"status-after-election", statusAfterElection},
+	{"status-after-reopening", func(w *world) { statusAfterReopening(w, "") }},
+	{"election-before-reopening", func(w *world) { statusAfterReopening(w, "before") }},
+	{"election-after-reopening", func(w *world) { statusAfterReopening(w, "after") }},
 	{"export-of-superseded-point", exportOfSupersededPoint},
 	{"begin-arrives-late", beginArrivesLate},
 	{"legacy-gateway-after-deletion", legacyAfterDeletion},
@@ -188,6 +191,26 @@ func statusAfterElection(w *world) {
 		}
 		w.recover()
 	}
+}
+
+// A gateway crashes with old writes that the store lacks, and another opens the volume. Status is not
+// healthy before they are stored, wherever an election falls (K33).
+func statusAfterReopening(w *world, election string) {
+	db := w.begin(standard)
+	w.refuseWhere(errTimeout, func(r *request) bool { return r.is("put", "/log/") })
+	w.save(db, 0)
+	w.run(3 * time.Minute)
+	if w.restart(); election == "before" {
+		w.elect()
+	}
+	if w.attach(db, w.gateway(), true); election == "after" {
+		w.elect()
+	}
+	for range 12 {
+		w.run(5 * time.Second)
+		w.auditHealth()
+	}
+	w.recover()
 }
 
 // A fenced gateway stores a pack after its successor has begun. An export that reads it warns that

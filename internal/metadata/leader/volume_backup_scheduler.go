@@ -73,10 +73,14 @@ func (m *memory) holder(v *metadata.Volume) ledger.Holder {
 	active := w.Silent < m.leaseFor || w.Heard
 	current := active && known && l.epoch == v.Epoch
 	late, uploads := l.counters[metadata.CounterBackupLate]
-	return ledger.Holder{
+	h := ledger.Holder{
 		Active: active, SinceRenewal: w.Silent, NotRenewed: !known || l.epoch < v.Epoch, Legacy: current && l.level < record.Level,
 		CaughtUp: current && uploads && late == 0 && l.counters[metadata.CounterBackupBehind] == 0,
 	}
+	if l.epoch == v.Epoch {
+		h.Lag = time.Duration(min(late, 1<<32)) * time.Second
+	}
+	return h
 }
 
 // proposeBackup commits an operation on the backup records.
