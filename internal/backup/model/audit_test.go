@@ -273,6 +273,9 @@ func (w *world) auditDisaster() {
 	if !w.auditHealth() || slices.ContainsFunc(w.own(), func(h *history) bool { return w.now() < h.changed+healthyLag }) {
 		return
 	}
+	if w.awaitsPublisher() {
+		return
+	}
 	now := w.now()
 	// Deleting a backup removes the volume's record too, and a healthy cluster may still have to publish it.
 	covered := where(w.covered(), func(h *history) bool { return now >= h.forgotten+healthyLag })
@@ -284,6 +287,14 @@ func (w *world) auditDisaster() {
 		}
 		w.checkRestored(c, h, now, fmt.Sprintf("%+v (error: %v)", results, failed))
 	}
+}
+
+// awaitsPublisher reports whether status warns that restore-cluster would miss changes. That is only a
+// warning while no gateway that could publish them reaches the leader (K33).
+func (w *world) awaitsPublisher() bool {
+	return slices.ContainsFunc(w.main.leader.Report().Warnings, func(p metadata.Problem) bool {
+		return p.Code == metadata.ProblemBackupCluster && strings.Contains(p.What, "restore-cluster would not restore")
+	})
 }
 
 // checkRestored compares a volume in a new cluster with the original as of a time.
