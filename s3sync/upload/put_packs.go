@@ -182,6 +182,7 @@ func (s *session) advanceLocked() {
 	s.mu.sizes[f.name] = size
 	st.Packs, st.Stored = st.Packs+1, st.Stored+size
 	head.Pack, head.Digest, s.mu.highest = client.PackOf(f.name), record.Digest(f.digest), f.points[len(f.points)-1].Number
+	s.backup.stored.Store(uint64(s.mu.highest))
 	for i := range f.points {
 		if m := &f.points[i]; m.Lacks == "" {
 			head.Point, st.Saved = client.PointOf(*m), m.Taken()

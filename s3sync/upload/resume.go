@@ -186,7 +186,7 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	if err != nil {
 		return startPlan{}, err
 	}
-	p := planStart(found, began.Session, wrote, rec.Highest, reset)
+	p := planStart(found, began.Session, wrote, max(rec.Highest, r.backup.lastStored()), reset)
 	p.gap.Own, p.record, p.owed = rec.Head.Point.Number, began, rec.Damage
 	return p, nil
 }
@@ -210,7 +210,7 @@ func (r *resumer) beginUnrecorded() (startPlan, error) {
 	case found.Lost != "" && !r.proves(found.Lost, lostAfterUrgent):
 		return startPlan{}, r.suspect(found.Lost)
 	}
-	return planStart(found, self, wrote, 0, found.Lost != ""), nil
+	return planStart(found, self, wrote, r.backup.lastStored(), found.Lost != ""), nil
 }
 
 func (r *resumer) survey(rule *packchain.Rule) (*packchain.Survey, error) {
@@ -266,7 +266,7 @@ type startPlan struct {
 }
 
 // planStart decides how a new upload session continues the backup that was found in the store.
-// highest is the highest restore point number that the metadata service knows.
+// highest is the highest number of a restore point that is known to have been stored.
 func planStart(found *packchain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset bool) startPlan {
 	end := &found.End
 	p := startPlan{found: found, self: self, journal: journal.Config{
@@ -284,7 +284,12 @@ func planStart(found *packchain.Survey, self record.Session, wrote lastPack, hig
 		// the last compacted pack, which atomically hides all older packs from readers.
 		p.journal.Follows = pack.Name{Epoch: self.Epoch, Number: 1, Writer: p.journal.Writer}
 	case reset:
-	case end.Name == pack.Name{} || p.journal.Moment == end.Last:
+	case end.Name == pack.Name{}:
+		return p
+	case highest <= end.Last:
+		// Points that an earlier session built but never stored are not a loss. As after a crash, their
+		// numbers are used again, and their writes go into the next point (K39).
+		p.journal.Moment, p.journal.Lacks = end.Last, end.Incomplete || wrote.point > end.Last
 		return p
 	}
 	// Either a full re-upload begins, or the store lacks the newest restore points, as when it was
@@ -292,7 +297,7 @@ func planStart(found *packchain.Survey, self record.Session, wrote lastPack, hig
 	// catches up from its last stored LSN.
 	p.journal.Moment = max(p.journal.Moment, end.Highest) + packchain.Skip
 	p.journal.Lacks = true // a restore point is due even if no client writes
-	p.gap = packchain.Gap{To: p.journal.Follows, Reset: reset, Next: p.journal.Moment + 1}
+	p.gap = packchain.Gap{To: p.journal.Follows, Reset: reset, NeverStored: !reset && highest <= end.Last, Next: p.journal.Moment + 1}
 	return p
 }
 

@@ -26,6 +26,8 @@ type volumeBackup struct {
 	writer record.Writer
 	// hurried is set while a caller waits for everything to be stored.
 	hurried atomic.Bool
+	// stored is the number of the last restore point that a session has stored in sequence, in any store.
+	stored atomic.Uint64
 	// changed is notified when a session starts, ends or makes progress.
 	changed signal
 
@@ -43,8 +45,8 @@ type volumeBackup struct {
 }
 
 // lastPack is the last pack that was built for an open volume, for any store, whether or not it was
-// stored. Later sessions continue numbering after it, so that a pack name is never reused for
-// different contents.
+// stored. Later sessions with its epoch and writer continue numbering after it, so that a pack name
+// is never reused for different contents.
 type lastPack struct {
 	name   pack.Name
 	digest pack.Digest // of the pack that the next one follows
@@ -210,6 +212,8 @@ func (b *volumeBackup) Over(had bool) {
 	b.a.mu.Unlock()
 	b.changed.notify()
 }
+
+func (b *volumeBackup) lastStored() pack.MomentNumber { return pack.MomentNumber(b.stored.Load()) }
 
 func (b *volumeBackup) lastBuilt() lastPack {
 	b.mu.Lock()

@@ -442,6 +442,32 @@ func TestK23MissingForAWhileIsNotLost(t *testing.T) {
 	})
 }
 
+// A session is replaced while the store refuses its pack.
+func TestK39UnstoredPacksAreNotALoss(t *testing.T) {
+	atBothLevels(t, func(s *harness) {
+		g := s.open()
+		g.each(1, 0, 1)
+		before, want := time.Now(), s.disk.image()
+		s.store.Load().hook(func(r memstore.Request) error {
+			if r.Verb == "put" {
+				return block.Errorf(block.NoSpace, "the store is full")
+			}
+			return nil
+		})
+		g.each(2, 2)
+		g.backup.Want(false)
+		g.backup.Want(true)
+		advance(30 * time.Second)
+		s.store.Load().hook(nil)
+		advance(3 * time.Minute)
+		s.expectCurrent()
+		s.expectNoReset()
+		if got := s.at(before.Add(-time.Millisecond)); !maps.Equal(got, want) {
+			s.Errorf("the earlier state is %v, want %v", got, want)
+		}
+	})
+}
+
 // Whether or not the copy has the last packs, only what it lacks is uploaded.
 func TestMovedStoreNeedsNoFullUpload(t *testing.T) {
 	for _, complete := range []bool{true, false} {

@@ -46,11 +46,11 @@ func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packcha
 		m.Runs, m.Positions = m.Runs[:s.Runs], nil
 	}
 	log := sliceutil.Map(s.Log, func(p packchain.Pack) view.Listed { return view.Listed(p) })
-	positions := s.End.Positions
+	positions, lost := s.End.Positions, !gap.NeverStored
 	if n := len(log); gap.Reset || n == 0 && m.Log != gap.To || n > 0 && log[n-1].Name != gap.To {
 		all, err := c.mergeReadable(ctx, m, log)
 		if err == nil && (gap.Reset || !all) {
-			err = c.invalidate(ctx, m)
+			lost, err = true, c.invalidate(ctx, m)
 		}
 		if err != nil {
 			return nil, err
@@ -74,7 +74,7 @@ func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packcha
 	case last.Number == 0 && s.Lost != "" && gap.Next != 0:
 		m.Gaps, changed = append(m.Gaps, pack.Gap{After: gap.Next - 1, Before: gap.Next}), true
 	}
-	if last.Number != 0 && !slices.ContainsFunc(m.Lost, last.Time.Equal) {
+	if lost && last.Number != 0 && !slices.ContainsFunc(m.Lost, last.Time.Equal) {
 		m.Lost, changed = append(m.Lost, last.Time), true
 	}
 	if !changed {

@@ -57,7 +57,11 @@ func (l *Ledger) checked(e *entry, c *pb.Check) error {
 	if e.Legacy == anyEpoch && e.Unreadable == "" {
 		e.Legacy = e.Epoch
 	}
-	e.Highest = max(e.Highest, block.MomentNumber(c.GetHighest()))
+	// A new session may have superseded the pack that the check found last. The next session would then
+	// take that pack's restore points for lost ones (K39).
+	if end.Pack == e.Head.Pack || end.Pack == (record.Pack{}) || e.Unreadable != "" {
+		e.Highest = max(e.Highest, block.MomentNumber(c.GetHighest()))
+	}
 	if adopting || unchanged { // otherwise a snapshot deleted during the check could come back
 		l.importPins(e, c)
 	}

@@ -186,6 +186,20 @@ func TestK33CompleteCopyOfTheStoreOwesNoUpload(t *testing.T) {
 	}
 }
 
+// A check finds a late pack, and reports it after the next session has begun without it.
+func TestK39SupersededPackIsNotALoss(t *testing.T) {
+	w := newHarness(t)
+	s := w.backedUp(1)
+	seen := w.record(1)
+	w.open(1, record.Level)
+	w.begin(1)
+	late := head(s, seen.Head.Pack.Number+1, seen.Highest+3)
+	found := record.Check{End: late, Epoch: s.Epoch, Highest: late.Point.Number}
+	if r := w.ok(w.Checked(t.Context(), seen, found)); r.Head != seen.Head || r.Highest != seen.Highest {
+		t.Fatalf("the head is %+v and the highest point %d, want %+v and %d", r.Head, r.Highest, seen.Head, seen.Highest)
+	}
+}
+
 func TestK33OriginMovesOnlyWhenItIsVerified(t *testing.T) {
 	w := newHarness(t)
 	w.backedUp(1)

@@ -31,6 +31,7 @@ var regressions = []directed{
 	{"check-races-new-backup", checkRacesNewBackup},
 	{"check-races-reset", checkRacesReset},
 	{"copy-compacts-within-token-period", copyCompactsWithinTokenPeriod},
+	{"session-replaced-in-full-store", sessionReplacedInFullStore},
 }
 
 // outdatedPublication deletes a snapshot while a gateway publishes it, and holds the gateway's PUT.
@@ -396,5 +397,18 @@ func copyCompactsWithinTokenPeriod(w *world) {
 	}, func(*invocation) {}))
 	w.run(time.Minute)
 	w.open(rounds)
+	w.recover()
+}
+
+// A session is replaced while a full store refuses its pack. The store has lost nothing, so every time
+// before that pack's write stays restorable (K39).
+func sessionReplacedInFullStore(w *world) {
+	db := w.begin(standard)
+	w.store.full = true
+	w.save(db, 1)
+	for _, on := range []bool{false, true} {
+		w.setBackup(db, on)
+		w.run(30 * time.Second)
+	}
 	w.recover()
 }

@@ -192,6 +192,8 @@ type Gap struct {
 	// Reset means that the whole volume is uploaded again. Otherwise each group's upload continues
 	// from the last LSN that the readable part of the backup has for it.
 	Reset bool
+	// NeverStored means that no pack in the gap is known to have been stored, so the gap is not a loss.
+	NeverStored bool
 	// Own is the last restore point known to be written by this cluster, and Next is the first after
 	// the gap. They matter only if another cluster's packs were compacted into this backup.
 	Own, Next pack.MomentNumber
