@@ -45,6 +45,7 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 	case err != nil:
 		return nil, err
 	}
+	lostPack := x.found.Unreadable
 	if err := x.snapshots(ctx); err != nil {
 		return nil, err
 	}
@@ -57,6 +58,9 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 	if x.found.Unreadable != "" {
 		if x.found.Sources, err = at.Sources(ctx); err != nil {
 			return nil, err
+		}
+		if h != nil && x.found.Unreadable == lostPack && x.onlyLatePacks() {
+			x.found.Unreadable = ""
 		}
 	}
 	if err := x.comparePublished(ctx); err != nil {
@@ -71,6 +75,15 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 		x.found.End = r.Head
 	}
 	return x, nil
+}
+
+// onlyLatePacks reports whether all that remains of a permanently deleted volume is log packs whose
+// predecessors are gone, as when a fenced session stores one after the backup's deletion. Nothing can
+// be restored from them and they hide no pin, so they may expire (K37).
+func (x *inspection) onlyLatePacks() bool {
+	s, found := &x.state, &x.found
+	return x.record.State == record.Purged && x.record.Head == (record.Head{}) && found.End == (record.Head{}) &&
+		s.Lost != (pack.Name{}) && s.Manifest == nil && s.Fallback.Err == nil && len(found.Snapshots) == 0 && len(found.Sources) == 0
 }
 
 // comparePublished checks the store's copy of the volume's metadata: its settings, snapshots, keys

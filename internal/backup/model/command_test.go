@@ -267,7 +267,9 @@ func (w *world) verify(h *history) *invocation {
 		return err
 	}, func(in *invocation) {
 		in.warned = len(got.Faults) > 0
-		if in.warned && !w.disturbed && h.forgotten == 0 && in.err == nil {
+		// Once a backup may have been deleted, a late pack of it really lacks its predecessors (K37).
+		expired := !h.live() && len(h.snapshots) == 0 && w.now() > h.deleted+w.keep.longest()
+		if in.warned && !w.disturbed && h.forgotten == 0 && !expired && in.err == nil {
 			w.violate(noFalseAlarm, "%s finds damage, but there is none: %v", in.what, got.Faults)
 		}
 	})

@@ -10,6 +10,7 @@ var leftovers = []directed{
 	{"reset-stores-no-pack-then-claim", func(w *world) { resetStoresNoPack(w, true) }},
 	{"first-point-while-clock-ahead", firstPointWhileClockAhead},
 	{"snapshot-before-unfinished-deletion", snapshotBeforeUnfinishedDeletion},
+	{"pack-outlives-volume-and-backup", packOutlivesVolumeAndBackup},
 }
 
 // A copy of the cluster stores a pack that readers ignore, because the original has more packs of that
@@ -111,4 +112,25 @@ func snapshotBeforeUnfinishedDeletion(w *world) {
 	w.refuseWhere(errTimeout, func(r *request) bool { return r.is("put", "/catalog/") })
 	w.finish(w.deleteBackup(db))
 	w.recover()
+}
+
+// A pack lands after its volume and the volume's backup have both been deleted. It continues a history
+// that is gone, but it expires without an operator's help (K37).
+func packOutlivesVolumeAndBackup(w *world) {
+	db := w.begin(oneDay)
+	late := w.holdWhere(func(r *request) bool { return r.is("put", "/log/") })
+	w.save(db, 0)
+	w.remove(db, true)
+	w.pass(time.Minute)
+	w.succeed(w.deleteBackup(db))
+	w.open(late)
+	if w.pass(3 * time.Minute); len(w.data(db)) == 0 {
+		panic("no pack lands after the deletion")
+	}
+	w.awaitExpiry(func() string {
+		if left := w.data(db); len(left) > 0 {
+			return "the store still has " + string(left[0].Key)
+		}
+		return ""
+	})
 }
