@@ -186,7 +186,7 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	if err != nil {
 		return startPlan{}, err
 	}
-	p := planStart(found, began.Session, wrote, max(rec.Highest, r.backup.lastStored()), reset)
+	p := planStart(found, began.Session, wrote, max(rec.Highest, r.backup.lastStored()), reset, rec.Erased != 0)
 	p.gap.Own, p.record, p.owed = rec.Head.Point.Number, began, rec.Damage
 	return p, nil
 }
@@ -210,7 +210,7 @@ func (r *resumer) beginUnrecorded() (startPlan, error) {
 	case found.Lost != "" && !r.proves(found.Lost, lostAfterUrgent):
 		return startPlan{}, r.suspect(found.Lost)
 	}
-	return planStart(found, self, wrote, r.backup.lastStored(), found.Lost != ""), nil
+	return planStart(found, self, wrote, r.backup.lastStored(), found.Lost != "", false), nil
 }
 
 func (r *resumer) survey(rule *packchain.Rule) (*packchain.Survey, error) {
@@ -266,8 +266,9 @@ type startPlan struct {
 }
 
 // planStart decides how a new upload session continues the backup that was found in the store.
-// highest is the highest number of a restore point that is known to have been stored.
-func planStart(found *packchain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset bool) startPlan {
+// highest is the highest number of a restore point that is known to have been stored. erased is set
+// if an earlier backup of the volume was deleted from this store.
+func planStart(found *packchain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset, erased bool) startPlan {
 	end := &found.End
 	p := startPlan{found: found, self: self, journal: journal.Config{
 		Epoch: self.Epoch, Writer: pack.Writer(self.Writer), Follows: end.Name, Lacks: end.Incomplete, Positions: end.Positions,
@@ -279,9 +280,10 @@ func planStart(found *packchain.Survey, self record.Session, wrote lastPack, hig
 		// An earlier upload session sent packs that the store does not list. They may still arrive, so
 		// continue after them instead of reusing their names.
 		p.journal.Follows = wrote.name
-	case reset && !sameNames:
+	case reset && !sameNames, erased && end.Name == pack.Name{}:
 		// To start a full re-upload, name a pack 1 that is never written. The new manifest lists it as
-		// the last compacted pack, which atomically hides all older packs from readers.
+		// the last compacted pack, which atomically hides all older packs from readers. It also
+		// supersedes any manifest of a deleted backup that has yet to arrive (K37).
 		p.journal.Follows = pack.Name{Epoch: self.Epoch, Number: 1, Writer: p.journal.Writer}
 	case reset:
 	case end.Name == pack.Name{}:

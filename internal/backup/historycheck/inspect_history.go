@@ -59,8 +59,8 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 		if x.found.Sources, err = at.Sources(ctx); err != nil {
 			return nil, err
 		}
-		if h != nil && x.found.Unreadable == lostPack && x.onlyLatePacks() {
-			x.found.Unreadable = ""
+		if h != nil && x.found.Unreadable == lostPack && x.onlyLateObjects() {
+			x.found.Unreadable, x.found.End = "", record.Head{}
 		}
 	}
 	if err := x.comparePublished(ctx); err != nil {
@@ -77,13 +77,13 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 	return x, nil
 }
 
-// onlyLatePacks reports whether all that remains of a permanently deleted volume is log packs whose
-// predecessors are gone, as when a fenced session stores one after the backup's deletion. Nothing can
-// be restored from them and they hide no pin, so they may expire (K37).
-func (x *inspection) onlyLatePacks() bool {
-	s, found := &x.state, &x.found
-	return x.record.State == record.Purged && x.record.Head == (record.Head{}) && found.End == (record.Head{}) &&
-		s.Lost != (pack.Name{}) && s.Manifest == nil && s.Fallback.Err == nil && len(found.Snapshots) == 0 && len(found.Sources) == 0
+// onlyLateObjects reports whether what remains of a permanently deleted volume has no restore point and
+// hides no pin, as when a fenced process stores a pack or manifest after the backup's deletion. Such
+// objects may expire, although they refer to others that are gone (K37).
+func (x *inspection) onlyLateObjects() bool {
+	found := &x.found
+	return x.record.State == record.Purged && x.record.Head == (record.Head{}) && found.End.Point == (record.Point{}) &&
+		x.state.Fallback.Err == nil && len(found.Snapshots) == 0 && len(found.Sources) == 0
 }
 
 // comparePublished checks the store's copy of the volume's metadata: its settings, snapshots, keys

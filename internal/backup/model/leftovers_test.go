@@ -11,6 +11,8 @@ var leftovers = []directed{
 	{"first-point-while-clock-ahead", firstPointWhileClockAhead},
 	{"snapshot-before-unfinished-deletion", snapshotBeforeUnfinishedDeletion},
 	{"pack-outlives-volume-and-backup", packOutlivesVolumeAndBackup},
+	{"manifest-lands-in-next-backup", manifestLandsInNextBackup},
+	{"manifest-outlives-volume-and-backup", manifestOutlivesVolumeAndBackup},
 }
 
 // A copy of the cluster stores a pack that readers ignore, because the original has more packs of that
@@ -120,12 +122,53 @@ func packOutlivesVolumeAndBackup(w *world) {
 	db := w.begin(oneDay)
 	late := w.holdWhere(func(r *request) bool { return r.is("put", "/log/") })
 	w.save(db, 0)
+	w.outlive(db, late)
+}
+
+// The same with a manifest, which names packs that are gone.
+func manifestOutlivesVolumeAndBackup(w *world) {
+	w.outlive(w.holdManifest())
+}
+
+// A fenced compactor's manifest lands after the backup was deleted, and the next one has begun. It does
+// not hide the new backup's packs (K37).
+func manifestLandsInNextBackup(w *world) {
+	db, late := w.holdManifest()
+	w.detach(db)
+	w.run(20 * time.Second)
+	w.succeed(w.deleteBackup(db))
+	w.run(20 * time.Second)
+	w.open(late)
+	if w.pass(3 * time.Minute); !w.auditHealth() {
+		w.violate(noFalseAlarm, "status reports %q", w.main.problems())
+	}
+	w.recover()
+}
+
+// holdManifest creates a volume, and holds the manifest of its first compaction on the way to the store.
+func (w *world) holdManifest() (*history, *gate) {
+	db, held := w.begin(oneDay), false
+	late := w.holdWhere(func(r *request) bool {
+		first := !held && r.is("put", "/manifest/")
+		held = held || first
+		return first
+	})
+	for range 20 {
+		if w.save(db, 0); held {
+			return db, late
+		}
+	}
+	panic("nothing is compacted")
+}
+
+// outlive deletes a volume and its backup, lets a held object land, and waits for it to expire.
+func (w *world) outlive(db *history, late *gate) {
 	w.remove(db, true)
 	w.pass(time.Minute)
 	w.succeed(w.deleteBackup(db))
 	w.open(late)
 	if w.pass(3 * time.Minute); len(w.data(db)) == 0 {
-		panic("no pack lands after the deletion")
+		panic("no object lands after the deletion")
 	}
 	w.awaitExpiry(func() string {
 		if left := w.data(db); len(left) > 0 {
