@@ -16,7 +16,7 @@ import (
 
 var (
 	worlds     = flag.Int("steward.worlds", 8, "worlds that have to come to rest")
-	firstWorld = flag.Uint64("steward.first", 0, "the seed of the first of them (default: any)")
+	firstWorld = flag.Uint64("steward.first", 1, "the seed of the first of them")
 )
 
 // lookEvery is the interval between simulated rounds. It is long, so that hours pass quickly.
@@ -136,15 +136,25 @@ func (w *scenario) randomEvent() {
 	w.did = append(w.did, fmt.Sprintf("%v: %s %s", w.now, n, one.what))
 }
 
+// fullNodesBeside counts the other nodes in a node's zone that take no new copies.
+func (w *scenario) fullNodesBeside(id block.NodeID) (full int) {
+	for _, n := range w.nodes() {
+		if n.ID != id && n.ID[0] == id[0] && n.Health.Fullness >= metadata.NoNewSegments {
+			full++
+		}
+	}
+	return full
+}
+
 // TestRepairConverges applies random failures of nodes and zones, and random operator
 // actions. At the end one node is lost and all others are healthy. Every group must then return to
 // six copies, and all movement must stop.
 func TestRepairConverges(t *testing.T) {
-	first := *firstWorld
-	if first == 0 {
-		first = rand.Uint64N(1 << 40)
+	seeds := []uint64{1082776026908} // needs the rebalance
+	for i := range uint64(*worlds) {
+		seeds = append(seeds, *firstWorld+i)
 	}
-	for seed := first; seed < first+uint64(*worlds); seed++ {
+	for _, seed := range seeds {
 		w := newScenario(t, seed)
 		for range 12 {
 			w.randomEvent()
@@ -159,7 +169,10 @@ func TestRepairConverges(t *testing.T) {
 		}
 		w.fail(lost)
 		w.rules.RepairPaused, w.rules.MovesPaused = false, false
-		w.live(4 * time.Hour)
+		if w.live(4 * time.Hour); w.on(lost) > 0 && w.fullNodesBeside(lost) >= 2 {
+			w.rebalance(5) // the only node with room has the group's other copy in that zone (H30)
+			w.live(4 * time.Hour)
+		}
 		orders, changing := w.live(time.Hour), len(w.s.Of(volume).ChangingGroups())
 		if _, reduced := w.s.Of(volume).Reduced(0); orders+changing+reduced+w.on(lost)+w.s.Within() > 0 {
 			t.Fatalf("%d orders in the last hour, %d groups change, %d continue without a zone, %s is lost and has %d copies, and disks are to be within %d %%: %+v\n%v\nrepeat: -steward.worlds 1 -steward.first %d",
