@@ -44,7 +44,7 @@ run: ## build, start a development cluster in one process, and print how to atta
 
 # The slowest packages come first, so that all CPUs stay busy to the end.
 test: ## run the tests that need only Go: no root, no other programs
-	$(TEST) -parallel $(PARALLEL) -timeout $(TEST_TIMEOUT) ./volume ./internal/metadata/... ./logstore ./cli ./internal/gateway ./...
+	RAPID_SEED=1 $(TEST) -parallel $(PARALLEL) -timeout $(TEST_TIMEOUT) ./volume ./internal/metadata/... ./logstore ./cli ./internal/gateway ./...
 
 test-system: deps lint ## as root: race detector, real clusters, guests, short torture, mutants; STEPS picks steps of scripts/test-system
 	scripts/test-system $(STEPS)
@@ -79,6 +79,8 @@ SIM_ONE  = -sim.seed=$(SEED) -sim.lines=$(or $(LINES),150)
 sim: ## simulate N seeds or for TIME (10m) on CPUS (1), with REPAIR=hand, steward, both, frozen or all; or replay SEED, showing LINES (150)
 	$(LONG) ./integration/sim -run '^TestProtocol$$' -sim.repair=$(or $(REPAIR),$(if $(SEED),hand,all)) $(if $(SEED),$(SIM_ONE),$(SIM_MANY)) | $(QUIET)
 	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./s3sync/journal ./s3sync/view -run '^TestK' -rapid.checks 20000)
+	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./internal/backup/compactor -run '^TestK36RetentionIsKeptAndBounded$$' -rapid.checks 5000)
+	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./internal/repair -run '^TestRepairConverges$$' -steward.first=$$(date +%s)000 -steward.worlds=500)
 
 MODEL_MANY = -model.first=$$(date +%s)000 -model.time=$(or $(TIME),10m)
 MODEL_ONE  = -model.first=$(SEED) -model.n=1 -model.trace

@@ -74,7 +74,10 @@ type runner struct {
 // run executes the runs, and logs the statistics of each family. It fails the test on a violation.
 func (r *runner) run(t *testing.T) {
 	t.Helper()
-	r.first = cmp.Or(*firstFlag, r.first, 1+rand.Uint64N(1<<40))
+	if *runsFlag > 0 || *timeFlag >= 30*time.Second {
+		r.first = cmp.Or(r.first, 1+rand.Uint64N(1<<40))
+	}
+	r.first = cmp.Or(*firstFlag, r.first, 1)
 	r.totals = make([]Stats, len(r.kinds))
 	start := time.Now()
 	var workers sync.WaitGroup

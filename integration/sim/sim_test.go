@@ -12,7 +12,7 @@ var (
 	linesFlag = flag.Int("sim.lines", 150, "number of trace lines that -sim.seed prints")
 	timeFlag  = flag.Duration("sim.time", 2*time.Second, "how long to run new seeds")
 	runsFlag  = flag.Int("sim.n", 0, "number of seeds to run; overrides -sim.time")
-	firstFlag = flag.Uint64("sim.first", 0, "first seed; 0 picks one at random")
+	firstFlag = flag.Uint64("sim.first", 0, "first seed; 0 means a random one with -sim.n or a -sim.time of 30s or more, and otherwise 1")
 	cpusFlag  = flag.Int("sim.cpus", 1, "number of runs to execute in parallel")
 
 	repairFlag = flag.String("sim.repair", manualRuns.name,
@@ -20,7 +20,7 @@ var (
 			"both (one of each per seed), frozen (faults do not end), or all")
 )
 
-// TestProtocol runs fresh seeds and prints the command that repeats a failure.
+// TestProtocol runs consecutive seeds and prints the command that repeats a failure.
 func TestProtocol(t *testing.T) {
 	kinds, ok := map[string][]runKind{
 		manualRuns.name: {manualRuns}, autoRepairRuns.name: {autoRepairRuns}, frozenRuns.name: {frozenRuns},
