@@ -375,13 +375,13 @@ func TestIdleClusterMakesFewRequests(t *testing.T) {
 			s.Upload(s.Create(string(rune('a'+i)), nil), 1)
 		}
 		s.gateway()
-		s.Sleep(time.Hour)
+		s.Sleep(day + time.Hour) // the first day also has each volume's one compaction
 		before := s.Store.Counts()
 		s.Sleep(day)
 		after := s.Store.Counts()
 		puts, lists, gets := after.Puts-before.Puts, after.Lists-before.Lists, after.Gets-before.Gets
 		t.Logf("%d volumes, one day: %d PUT, %d LIST, %d GET, %d DELETE", volumes, puts, lists, gets, after.Deletes-before.Deletes)
-		if puts > 150 || lists > 300+15*volumes || gets > 10*volumes || s.opens.Load() > 0 || s.status() != "" {
+		if puts > 150 || lists > 300+12*volumes || gets > 6*volumes || s.opens.Load() > 0 || s.status() != "" {
 			t.Errorf("too many requests, or %d volumes were opened; status: %s", s.opens.Load(), s.status())
 		}
 	})
