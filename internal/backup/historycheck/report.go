@@ -82,7 +82,7 @@ func groupSizeOf(ctx context.Context, at view.Volume) (block.ByteCount, error) {
 	switch {
 	case err != nil:
 		return 0, err
-	case s.Manifest != nil:
+	case s.Manifest != nil && s.Manifest.GroupSize != 0: // only a compaction sets it
 		return s.Manifest.GroupSize, nil
 	case len(s.Log) == 0:
 		return 0, block.Errorf(block.NotFound, "%s has no backup of volume %v", at.Store, at.ID)
