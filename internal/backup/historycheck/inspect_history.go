@@ -28,6 +28,8 @@ type inspection struct {
 	faults    []view.Fault          // not yet confirmed
 	needed    map[objstore.Key]bool // the objects that the history consists of
 	cutOff    map[objstore.Key]bool // the objects of pinned points that were cut off from it
+
+	damagedSnapshot bool // a snapshot's object cannot be read
 }
 
 // inspect reads a volume's listings, its manifest and the indexes of its packs, but no data.
@@ -45,7 +47,6 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 	case err != nil:
 		return nil, err
 	}
-	lostPack := x.found.Unreadable
 	if err := x.snapshots(ctx); err != nil {
 		return nil, err
 	}
@@ -59,7 +60,7 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 		if x.found.Sources, err = at.Sources(ctx); err != nil {
 			return nil, err
 		}
-		if h != nil && x.found.Unreadable == lostPack && x.onlyLateObjects() {
+		if h != nil && x.onlyLateObjects() {
 			x.found.Unreadable, x.found.End = "", record.Head{}
 		}
 	}
@@ -83,7 +84,7 @@ func inspect(ctx context.Context, at view.Volume, r record.Record) (*inspection,
 func (x *inspection) onlyLateObjects() bool {
 	found := &x.found
 	return x.record.State == record.Purged && x.record.Head == (record.Head{}) && found.End.Point == (record.Point{}) &&
-		x.state.Fallback.Err == nil && len(found.Snapshots) == 0 && len(found.Sources) == 0
+		x.state.Fallback.Err == nil && len(found.Snapshots) == 0 && !x.damagedSnapshot && len(found.Sources) == 0
 }
 
 // comparePublished checks the store's copy of the volume's metadata: its settings, snapshots, keys
@@ -299,7 +300,7 @@ func (x *inspection) snapshots(ctx context.Context) error {
 		names, err = x.at.Names(ctx)
 	}
 	if damaged(err) {
-		x.found.Unreadable = err.Error() // the snapshot could name any point, so none may expire
+		x.found.Unreadable, x.damagedSnapshot = err.Error(), true // the snapshot could name any point, so none may expire
 	} else if err != nil {
 		return err
 	}
