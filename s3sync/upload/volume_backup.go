@@ -184,9 +184,19 @@ func (b *volumeBackup) Late() (d time.Duration, behind int, ok bool) {
 	s := b.session()
 	if s == nil {
 		st, unable := b.unavailableStatus()
-		return max(0, b.a.cfg.Clock.Now().Sub(st.Since)), 0, unable
+		return roundUp(max(0, b.a.cfg.Clock.Now().Sub(st.Since))), 0, unable
 	}
-	return s.late()
+	d, behind, ok = s.late()
+	return roundUp(d), behind, ok
+}
+
+// roundUp rounds a lag up to whole seconds, the unit of a lease renewal. The metadata leader takes a
+// lag of 0 to mean that the store has every write (K33).
+func roundUp(lag time.Duration) time.Duration {
+	if whole := lag.Truncate(time.Second); whole < lag {
+		return max(lag, whole+time.Second) // the sum overflows if the lag's start is unknown
+	}
+	return lag
 }
 
 func (b *volumeBackup) Refused() bool {
