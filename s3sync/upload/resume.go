@@ -126,6 +126,11 @@ func (r *resumer) attempt() error {
 		if p.journal.Positions, err = c.Resume(r.ctx, p.found, p.gap); err != nil {
 			return err
 		}
+	} else if p.supersede {
+		c, _ := r.newCompactor()
+		if err := c.Supersede(r.ctx, p.found); err != nil {
+			return err
+		}
 	}
 	return r.install(&p)
 }
@@ -150,10 +155,7 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	if f := client.PackOf(found.Foreign); f != (record.Pack{}) && (rec.Judge(f) == record.Foreign || !rec.Repair().Reset) {
 		return startPlan{}, r.reportForeign(rec, found.Foreign)
 	}
-	// If the backup was deleted and a fenced gateway's last packs arrived afterwards, the packs before
-	// them are missing because of the deletion. Do not report them as lost.
-	deleted := rec.Fenced && rec.Incomplete && rec.Head == (record.Head{}) && !rec.OwesAdoption()
-	if found.Lost != "" && !deleted && !slices.Contains(reported, found.Lost) {
+	if found.Lost != "" && !onlyDeleted(&rec, found) && !slices.Contains(reported, found.Lost) {
 		within := record.LostAfter
 		if rec.Repair().Reset && !found.End.Resetting() { // a full re-upload is needed anyway
 			within = lostAfterUrgent
@@ -186,9 +188,30 @@ func (r *resumer) begin(rec record.Record) (startPlan, error) {
 	if err != nil {
 		return startPlan{}, err
 	}
-	p := planStart(found, began.Session, wrote, max(rec.Highest, r.backup.lastStored()), reset, rec.Erased != 0)
+	p := planStart(found, began.Session, wrote, max(rec.Highest, r.backup.lastStored()), reset)
+	if p.supersede = manifestMayArrive(&rec, found); p.supersede && found.End.Name == (pack.Name{}) {
+		p.journal.Lacks = true // readers expect a pack after every manifest
+	}
 	p.gap.Own, p.record, p.owed = rec.Head.Point.Number, began, rec.Damage
 	return p, nil
+}
+
+// onlyDeleted reports whether the store holds only objects that arrived after their backup was deleted.
+// The objects that they refer to are then missing because of the deletion, and are not lost (K37).
+func onlyDeleted(rec *record.Record, found *packchain.Survey) bool {
+	if rec.OwesAdoption() {
+		return false
+	}
+	return rec.Fenced && rec.Incomplete && rec.Head == (record.Head{}) || rec.Erased != 0 && max(found.Epoch, rec.Head.Pack.Epoch) <= rec.Erased
+}
+
+// manifestMayArrive reports whether a manifest of an earlier backup, which was deleted or is otherwise
+// gone from the store, would become the newest if it arrived now. It would hide the present history (K37).
+func manifestMayArrive(rec *record.Record, found *packchain.Survey) bool {
+	if m := found.Manifest; m != nil {
+		return m.Name.Epoch <= rec.Erased
+	}
+	return rec.Erased != 0 || found.End.Name == pack.Name{} && rec.Highest != 0
 }
 
 // beginUnrecorded begins an upload session in a cluster whose metadata service does not track
@@ -210,7 +233,7 @@ func (r *resumer) beginUnrecorded() (startPlan, error) {
 	case found.Lost != "" && !r.proves(found.Lost, lostAfterUrgent):
 		return startPlan{}, r.suspect(found.Lost)
 	}
-	return planStart(found, self, wrote, r.backup.lastStored(), found.Lost != "", false), nil
+	return planStart(found, self, wrote, r.backup.lastStored(), found.Lost != ""), nil
 }
 
 func (r *resumer) survey(rule *packchain.Rule) (*packchain.Survey, error) {
@@ -263,12 +286,13 @@ type startPlan struct {
 	journal journal.Config
 	record  record.Record   // as Begin returned it; zero if the cluster keeps no backup records
 	owed    []record.Damage // the damage reports from before Begin
+
+	supersede bool // a manifest is due even if there is no gap
 }
 
 // planStart decides how a new upload session continues the backup that was found in the store.
-// highest is the highest number of a restore point that is known to have been stored. erased is set
-// if an earlier backup of the volume was deleted from this store.
-func planStart(found *packchain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset, erased bool) startPlan {
+// highest is the highest number of a restore point that is known to have been stored.
+func planStart(found *packchain.Survey, self record.Session, wrote lastPack, highest pack.MomentNumber, reset bool) startPlan {
 	end := &found.End
 	p := startPlan{found: found, self: self, journal: journal.Config{
 		Epoch: self.Epoch, Writer: pack.Writer(self.Writer), Follows: end.Name, Lacks: end.Incomplete, Positions: end.Positions,
@@ -280,10 +304,9 @@ func planStart(found *packchain.Survey, self record.Session, wrote lastPack, hig
 		// An earlier upload session sent packs that the store does not list. They may still arrive, so
 		// continue after them instead of reusing their names.
 		p.journal.Follows = wrote.name
-	case reset && !sameNames, erased && end.Name == pack.Name{}:
+	case reset && !sameNames:
 		// To start a full re-upload, name a pack 1 that is never written. The new manifest lists it as
-		// the last compacted pack, which atomically hides all older packs from readers. It also
-		// supersedes any manifest of a deleted backup that has yet to arrive (K37).
+		// the last compacted pack, which atomically hides all older packs from readers.
 		p.journal.Follows = pack.Name{Epoch: self.Epoch, Number: 1, Writer: p.journal.Writer}
 	case reset:
 	case end.Name == pack.Name{}:

@@ -83,6 +83,13 @@ func (c *Compactor) Resume(ctx context.Context, s *packchain.Survey, gap packcha
 	return positions, c.publish(ctx, m)
 }
 
+// Supersede publishes the state that s describes, unchanged, so that no manifest of an earlier epoch
+// can become the newest (K37). Without an earlier manifest, the new one is empty: it names no pack, so
+// it hides none, whenever it arrives. Error kinds are those of Step.
+func (c *Compactor) Supersede(ctx context.Context, s *packchain.Survey) error {
+	return c.publish(ctx, c.clone(s.Manifest))
+}
+
 // mergeReadable compacts the uploaded packs in log, stopping at the first unreadable one. It
 // reports whether it compacted them all.
 func (c *Compactor) mergeReadable(ctx context.Context, m *pack.Manifest, log []view.Listed) (all bool, err error) {
