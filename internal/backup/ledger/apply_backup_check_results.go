@@ -54,7 +54,8 @@ func (l *Ledger) checked(e *entry, c *pb.Check) error {
 		e.Epoch = epoch
 		e.fence()
 	}
-	if e.Legacy == anyEpoch && e.Unreadable == "" {
+	// An unknown backup without a head consists of late objects, and more may follow from other sessions (K37).
+	if e.Legacy == anyEpoch && e.Unreadable == "" && (e.State != record.Purged || e.Head != record.Head{}) {
 		e.Legacy = e.Epoch
 	}
 	// A new session may have superseded the pack that the check found last. The next session would then
