@@ -209,6 +209,7 @@ func (l *Ledger) markDeleting(e *entry, why record.Deletion) error {
 	}
 	e.fence()
 	e.Suspect = false
+	l.addTombstones(e, e.Snapshots...)
 	e.Epoch, e.Snapshots, e.Deletion, e.DeleteAt = epoch, nil, why, l.expiryDate()
 	if why == record.Automatic {
 		e.DeleteAt = e.DeleteAt.Add(l.day())

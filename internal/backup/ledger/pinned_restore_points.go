@@ -90,12 +90,20 @@ func (l *Ledger) Unpin(id block.VolumeID, name string) error {
 		return err
 	}
 	if gone, exists := e.Snapshot(name); exists {
-		kept := e.Unpinned[max(0, len(e.Unpinned)+1-record.MaxPins):]
-		e.Unpinned = append(slices.Clip(kept), record.Unpinned{Name: name, Point: gone.Point.Number, At: l.now})
+		l.addTombstones(e, gone)
 		e.Snapshots = slices.DeleteFunc(slices.Clone(e.Snapshots), func(s record.Snapshot) bool { return s.Name == name })
 		l.unpinned(e)
 	}
 	return nil
+}
+
+// addTombstones records that snapshots were deleted, in case a publication stores their objects again (K37).
+func (l *Ledger) addTombstones(e *entry, deleted ...record.Snapshot) {
+	all := slices.Clip(e.Unpinned)
+	for _, s := range deleted {
+		all = append(all, record.Unpinned{Name: s.Name, Point: s.Point.Number, At: l.now})
+	}
+	e.Unpinned = all[max(0, len(all)-record.MaxPins):]
 }
 
 func (e *entry) forgetUnpinned(which func(record.Unpinned) bool) {
