@@ -47,7 +47,7 @@ type Scheduler struct {
 	reports  map[block.VolumeID]record.Report // not committed yet
 	gateways map[metadata.GatewayID]poller
 	attempts map[taskKey]*attempt
-	overdue  map[block.VolumeID]overdueUpload
+	overdue  map[block.VolumeID][]overdueUpload
 
 	ledger     *Ledger // the ledger from which the queues were built
 	changes    int     // how many of the ledger's changes the queues reflect
@@ -79,7 +79,7 @@ func NewScheduler(env *Env, started time.Time) *Scheduler {
 	s := &Scheduler{
 		started: started, began: env.Elapsed, ticked: env.Elapsed, firstToken: env.Ledger.last + 1,
 		reports:  make(map[block.VolumeID]record.Report),
-		gateways: make(map[metadata.GatewayID]poller), attempts: make(map[taskKey]*attempt), overdue: make(map[block.VolumeID]overdueUpload),
+		gateways: make(map[metadata.GatewayID]poller), attempts: make(map[taskKey]*attempt), overdue: make(map[block.VolumeID][]overdueUpload),
 	}
 	s.assumeOverdue(env)
 	return s

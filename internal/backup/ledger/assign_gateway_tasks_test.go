@@ -62,7 +62,7 @@ func TestK33DetachedVolumeOwesAnUpload(t *testing.T) {
 func TestK33ReopeningDoesNotRestartTheGracePeriod(t *testing.T) {
 	reopen := func(w *harness) {
 		env := w.env()
-		w.sched.Opening(env, vol(1))
+		w.sched.HandOver(env, vol(1))
 		w.open(1, record.Level)
 	}
 	for name, lose := range map[string]func(*harness){

@@ -122,7 +122,7 @@ func (s *Scheduler) clusterTaskDue(env *Env, kind record.TaskKind) (time.Duratio
 		}
 		return s.listed + every - env.Elapsed, !l.spare() && l.mayWriteTokens(s.publishes(l))
 	case record.TaskPublish:
-		if l.needsPublication() {
+		if l.NeedsPublication() {
 			return publishEvery - env.since(l.publishedAt), true
 		}
 		return headsEvery - env.since(l.publishedAt), l.revision > l.published

@@ -275,7 +275,7 @@ func (s *Scheduler) advice(env *Env, k taskKey) string {
 // clusterHealth reports overdue work of the whole cluster, and tasks that keep failing.
 func (s *Scheduler) clusterHealth(env *Env, add addProblem) {
 	l, publish, token := env.Ledger, taskKey{kind: record.TaskPublish}, taskKey{kind: record.TaskToken}
-	if l.needsPublication() && env.since(l.changedAt) >= lateAfter {
+	if l.NeedsPublication() && env.since(l.changedAt) >= lateAfter {
 		newLeader := env.Elapsed-s.began < heldRecheck // gateways have not polled it yet
 		add(metadata.ProblemBackupCluster, !s.hasCapableGateway(env, publish) && !newLeader,
 			withDetail("the store lacks the latest changes to volumes or settings, so restore-cluster would not restore them", s.lastError(publish)),
@@ -304,76 +304,4 @@ func (s *Scheduler) clusterHealth(env *Env, add addProblem) {
 			fmt.Sprintf("restore points expire %d days late, because the cluster was stopped or its clocks jumped ahead", lag/(24*time.Hour)),
 			"if the clocks are wrong, correct them; otherwise the delay shrinks by itself, or at once if you set backup=none and then the store again")
 	}
-}
-
-// overdueUpload tracks writes that were not backed up yet when their volume was opened again. The
-// new gateway measures its backup lag only from that opening, so it would not report them (K33).
-type overdueUpload struct {
-	since   time.Duration      // on the leader's monotonic clock
-	opening block.VolumeEpoch  // whose writes may be missing
-	point   block.MomentNumber // the newest stored restore point at that time
-}
-
-// Opening notes that a gateway is about to open a volume. Call it while the leader still has the
-// previous gateway's lease.
-func (s *Scheduler) Opening(env *Env, id block.VolumeID) {
-	e := env.Ledger.entries[id]
-	if e == nil || env.Ledger.settings.Address == "" || e.Final || e.Unproven || !e.hasGroups() {
-		delete(s.overdue, id)
-	} else if s.overdueFor(env, e) == 0 {
-		h := env.holder(e)
-		age := env.detachedFor(e, h) + h.Lag
-		if h.NotRenewed {
-			age = unknownAge
-		}
-		s.overdue[id] = overdueUpload{since: env.Elapsed - age, opening: e.Opened, point: s.newestPoint(env, e)}
-	}
-}
-
-// unknownAge is the assumed age of writes that the store may have lacked since before an election.
-const unknownAge = maxCounted
-
-// assumeOverdue replaces the overdue uploads that only the previous leader knew. If an open volume has
-// no restore point since it was opened, its backup may lack earlier writes of any age.
-func (s *Scheduler) assumeOverdue(env *Env) {
-	for id := range env.Ledger.existing {
-		e := env.Ledger.entries[id]
-		if writable(e.volume) && e.hasGroups() && !e.Unproven && e.Opened > 1 && e.Head.Point.LSN.Epoch() < e.Opened {
-			s.overdue[id] = overdueUpload{since: env.Elapsed - unknownAge, opening: e.Opened - 1, point: e.Head.Point.Number}
-		}
-	}
-}
-
-func (s *Scheduler) newestPoint(env *Env, e *entry) block.MomentNumber {
-	if r, ok := s.Pending(env, e.Volume); ok {
-		return max(r.Head.Point.Number, e.Head.Point.Number)
-	}
-	return e.Head.Point.Number
-}
-
-// overdueFor returns how long writes from before the volume was reopened may have lacked a backup.
-func (s *Scheduler) overdueFor(env *Env, e *entry) time.Duration {
-	d, ok := s.overdue[e.Volume]
-	if !ok || e.Opened == d.opening || s.caughtUp(env, e, d) {
-		return 0
-	}
-	return env.Elapsed - d.since
-}
-
-// caughtUp reports whether the overdue upload d has finished. It assumes so if a gateway of an
-// older release has the volume, since that reports no progress and triggers a separate warning.
-func (s *Scheduler) caughtUp(env *Env, e *entry, d overdueUpload) bool {
-	if e == nil || e.Final || e.State != record.Live || e.excluded() || e.Legacy > d.opening {
-		return true
-	}
-	if e.SessionOpening <= d.opening {
-		return false
-	}
-	return s.newestPoint(env, e) > d.point || e.running() && e.SessionOpening == e.Opened && env.holder(e).CaughtUp
-}
-
-// pruneOverdue stops tracking reopened volumes whose backups have caught up. It must run often, or
-// it could miss that moment: the next write puts the backup behind again.
-func (s *Scheduler) pruneOverdue(env *Env) {
-	maps.DeleteFunc(s.overdue, func(id block.VolumeID, d overdueUpload) bool { return s.caughtUp(env, env.Ledger.entries[id], d) })
 }

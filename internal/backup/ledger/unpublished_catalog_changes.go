@@ -27,7 +27,8 @@ type catalog struct {
 	publishedAt time.Time
 }
 
-func (l *Ledger) needsPublication() bool { return l.urgent > l.published || len(l.unpublished) > 0 }
+// NeedsPublication reports whether the store lacks a change to volumes or settings (K34).
+func (l *Ledger) NeedsPublication() bool { return l.urgent > l.published || len(l.unpublished) > 0 }
 
 // changeCatalog records a change that must soon be published in the store's catalog.
 func (l *Ledger) changeCatalog() {

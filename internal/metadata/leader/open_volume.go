@@ -54,7 +54,7 @@ func (ld *Leader) OpenVolume(ctx context.Context, t consensus.Term, req *pb.Open
 		l := lease{gateway: gateway, epoch: v.Epoch + 1, clients: []string{req.GetClient()}, served: requesterOf(req).served(v)}
 		_ = ld.viewBackup(func(b backupView) error { // fails only without backup records
 			l.epoch = b.env.Ledger.NextEpoch(v.ID, v.Epoch)
-			b.Opening(b.env, v.ID)
+			b.HandOver(b.env, v.ID)
 			return nil
 		})
 		if l.unattended = req.GetUnattended(); req.GetKeeper() {

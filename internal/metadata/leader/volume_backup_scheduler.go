@@ -83,6 +83,14 @@ func (m *memory) holder(v *metadata.Volume) ledger.Holder {
 	return h
 }
 
+// KeepBackupLag saves the backup lag in the lease of a volume that is about to be closed (K33).
+func (ld *Leader) KeepBackupLag(id block.VolumeID) {
+	_ = ld.viewBackup(func(v backupView) error { // below version 7 only open volumes have a lag
+		v.HandOver(v.env, id)
+		return nil
+	})
+}
+
 // proposeBackup commits an operation on the backup records.
 func (ld *Leader) proposeBackup(ctx context.Context, op *backuppb.Op, event *pb.Event) error {
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(op)

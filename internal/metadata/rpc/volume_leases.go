@@ -66,6 +66,7 @@ func (s *Server) CloseVolume(ctx context.Context, req *pb.CloseVolumeRequest) (*
 	if err != nil {
 		return nil, err
 	}
+	s.leader.KeepBackupLag(id)
 	_, err = s.raft.Propose(ctx, &pb.Command{Body: &pb.Command_CloseVolume{CloseVolume: &pb.CloseVolume{
 		Id: req.GetVolume(), Epoch: req.GetEpoch(), Clean: req.GetClean(),
 	}}})
