@@ -130,6 +130,7 @@ func (c *Client) checkOwn(ctx context.Context, p Point, atEnd bool) (Point, erro
 			p.Name, timeparse.Format(p.Time()))
 	}
 	if verdict != record.Foreign && verdict != record.Disowned {
+		p.uncommitted = verdict == record.Followable && !after.covers(p.Moment)
 		return p, nil
 	}
 	if !hasHead {

@@ -35,6 +35,8 @@ type Point struct {
 	Backup
 	Moment pack.Moment
 	cutOff bool // History is an earlier one, because the present one lacks the point
+	// uncommitted is set if the point was found by time beyond the head, and may still be committed.
+	uncommitted bool
 }
 
 // Time returns when the restore point was taken.
@@ -336,6 +338,11 @@ func (c *Client) ExportSource(ctx context.Context, ref Ref) (Point, error) {
 	p, err := c.Resolve(ctx, ref)
 	if err != nil {
 		return p, err
+	}
+	if p.uncommitted { // the volume's next session could still drop it (K32)
+		if _, err := c.commit(ctx, p); err != nil {
+			c.warn("the data is correct, but the backup may not keep this restore point: %v", err)
+		}
 	}
 	p.At.Keys = view.NewKeys(ctx, Unlocker(c.dataKeys).history(ctx, p.Backup))
 	return c.reresolve(ctx, p)
