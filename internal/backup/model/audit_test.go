@@ -270,10 +270,14 @@ func (w *world) restoreCluster(skew time.Duration) (c *cluster, results []restor
 // auditDisaster checks that a healthy backup would survive the loss of the whole cluster.
 func (w *world) auditDisaster() {
 	w.reap()
+	// A gateway whose outage has just ended has yet to poll the leader.
+	for end := w.now() + time.Minute; w.now() < end && w.awaitsPublisher() && w.canPublish(); {
+		w.run(time.Second)
+	}
 	if !w.auditHealth() || slices.ContainsFunc(w.own(), func(h *history) bool { return w.now() < h.changed+healthyLag }) {
 		return
 	}
-	if w.awaitsPublisher() {
+	if w.awaitsPublisher() && !w.canPublish() {
 		return
 	}
 	now := w.now()
@@ -292,9 +296,14 @@ func (w *world) auditDisaster() {
 // awaitsPublisher reports whether status warns that restore-cluster would miss changes. That is only a
 // warning while no gateway that could publish them reaches the leader (K33).
 func (w *world) awaitsPublisher() bool {
-	return slices.ContainsFunc(w.main.leader.Report().Warnings, func(p metadata.Problem) bool {
-		return p.Code == metadata.ProblemBackupCluster && strings.Contains(p.What, "restore-cluster would not restore")
-	})
+	return w.main.state.Ledger().NeedsPublication() &&
+		slices.ContainsFunc(w.main.leader.Report().Warnings, func(p metadata.Problem) bool { return p.Code == metadata.ProblemBackupCluster })
+}
+
+// canPublish reports whether a gateway of this release reaches both the leader and the store.
+func (w *world) canPublish() bool {
+	return !w.main.down && !w.store.down &&
+		slices.ContainsFunc(w.main.gateways, func(g *gateway) bool { return !g.legacy && !g.noMetadata && !g.noStore })
 }
 
 // checkRestored compares a volume in a new cluster with the original as of a time.

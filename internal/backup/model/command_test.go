@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 )
@@ -267,12 +268,18 @@ func (w *world) verify(h *history) *invocation {
 		return err
 	}, func(in *invocation) {
 		in.warned = len(got.Faults) > 0
-		// Once a backup may have been deleted, a late pack of it really lacks its predecessors (K37).
-		expired := !h.live() && len(h.snapshots) == 0 && w.now() > h.deleted+w.keep.longest()
-		if in.warned && !w.disturbed && h.forgotten == 0 && !expired && in.err == nil {
+		if in.warned && !w.disturbed && h.forgotten == 0 && !w.backupDeleted(h) && in.err == nil {
 			w.violate(noFalseAlarm, "%s finds damage, but there is none: %v", in.what, got.Faults)
 		}
 	})
+}
+
+// backupDeleted reports whether the cluster has deleted the backup of a deleted volume, or has begun to. What
+// remains of it, or arrives late, really lacks its predecessors (K37).
+func (w *world) backupDeleted(h *history) bool {
+	r, known := w.main.state.Ledger().Record(h.id)
+	rediscovered := r.State == record.Purged && r.Session == record.Session{} && r.Head == record.Head{}
+	return !h.live() && len(h.snapshots) == 0 && (!known || r.Deletion != record.NotDeleting || rediscovered)
 }
 
 // flush is 'sextant backup flush'.

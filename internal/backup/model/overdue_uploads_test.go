@@ -1,0 +1,102 @@
+package model
+
+import (
+	"context"
+	"time"
+)
+
+// overdueUploads are cases in which the store lacks old writes while the volume changes hands.
+var overdueUploads = []directed{
+	{"late-pack-ends-no-overdue-upload", latePackEndsNoOverdueUpload},
+	{"renewal-in-first-second", renewalInFirstSecond},
+	{"late-pack-of-second-gateway", latePackOfSecondGateway},
+	{"status-after-detaching", func(w *world) { statusAfterDetaching(w, false) }},
+	{"election-after-detaching", func(w *world) { statusAfterDetaching(w, true) }},
+}
+
+// One of a crashed gateway's packs lands, and the next session follows it. The writes of the other
+// are still overdue (K33).
+func latePackEndsNoOverdueUpload(w *world) {
+	db := w.begin(standard)
+	isPack := func(r *request) bool { return r.is("put", "/log/") }
+	first := w.holdWhere(isPack)
+	w.save(db, 0)
+	rest := w.holdWhere(isPack)
+	w.save(db, 1)
+	w.run(3 * time.Minute)
+	w.restart()
+	w.open(first)
+	w.run(time.Second)
+	w.attach(db, w.gateway(), true)
+	for range 12 {
+		w.run(5 * time.Second)
+		w.auditHealth()
+	}
+	w.open(rest)
+	w.recover()
+}
+
+// The same after two crashes. The second gateway's late pack has the first one's writes, but not all its own (K33).
+func latePackOfSecondGateway(w *world) {
+	db := w.begin(standard)
+	isPack := func(r *request) bool { return r.is("put", "/log/") }
+	w.refuseWhere(errTimeout, isPack)
+	w.save(db, 2)
+	w.restart()
+	w.interfere = nil
+	first := w.holdWhere(isPack)
+	w.attach(db, w.gateway(), true)
+	w.save(db, 0)
+	rest := w.holdWhere(isPack)
+	w.save(db, 1)
+	w.run(3 * time.Minute)
+	w.restart()
+	w.open(first)
+	w.run(time.Second)
+	w.attach(db, w.gateway(), true)
+	for range 12 {
+		w.run(5 * time.Second)
+		w.auditHealth()
+	}
+	w.open(rest)
+	w.recover()
+}
+
+// A gateway renews its lease in the first second of its session. That lag is not zero (K33).
+func renewalInFirstSecond(w *world) {
+	db := w.begin(standard)
+	held := w.holdWhere(func(r *request) bool { return r.is("put", "/log/") })
+	w.save(db, 0)
+	w.run(3 * time.Minute)
+	w.restart()
+	w.run(5 * time.Second)
+	w.attach(db, w.gateway(), true)
+	for range 8 {
+		w.run(100 * time.Millisecond)
+		w.do("renewal", func(context.Context) { _ = db.client.Confirm() })
+		w.main.runPeriodic()
+	}
+	for range 8 {
+		w.run(5 * time.Second)
+		w.auditHealth()
+	}
+	w.open(held)
+	w.recover()
+}
+
+// A volume is detached while its backup is minutes behind. Status does not become healthy (K33).
+func statusAfterDetaching(w *world, election bool) {
+	db := w.begin(standard)
+	held := w.holdWhere(func(r *request) bool { return r.is("put", "/log/") })
+	w.save(db, 0)
+	w.run(3 * time.Minute)
+	if w.detach(db); election {
+		w.elect()
+	}
+	for range 12 {
+		w.run(5 * time.Second)
+		w.auditHealth()
+	}
+	w.open(held)
+	w.recover()
+}
