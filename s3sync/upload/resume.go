@@ -340,8 +340,8 @@ func (s *session) install(p *startPlan) error {
 		w.name = p.journal.Follows
 	}
 	s.backup.setLastBuilt(w)
-	if p.journal.Follows == (pack.Name{}) && s.tap.Lacks() {
-		p.journal.Lacks = true // a restored volume needs a restore point even if nothing is written
+	if p.journal.Follows == (pack.Name{}) && (s.tap.Lacks() || info.Origin != nil) {
+		p.journal.Lacks = true // a restored volume needs a restore point even if it is blank and already filled
 	}
 
 	s.mu.Lock()

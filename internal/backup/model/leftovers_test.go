@@ -13,6 +13,7 @@ var leftovers = []directed{
 	{"pack-outlives-volume-and-backup", packOutlivesVolumeAndBackup},
 	{"manifest-lands-in-next-backup", manifestLandsInNextBackup},
 	{"manifest-outlives-volume-and-backup", manifestOutlivesVolumeAndBackup},
+	{"blank-clone-filled-before-session", blankCloneFilledBeforeSession},
 }
 
 // A copy of the cluster stores a pack that readers ignore, because the original has more packs of that
@@ -176,4 +177,22 @@ func (w *world) outlive(db *history, late *gate) {
 		}
 		return ""
 	})
+}
+
+// A command fails to store a blank clone's first restore point, and the fill ends before the clone's
+// session begins. The session stores a restore point all the same (K33).
+func blankCloneFilledBeforeSession(w *world) {
+	w.boot(1, standard)
+	db := w.create("db")
+	w.succeed(w.snapshot(db, db.now(), "s"))
+	w.refuseWhere(errTimeout, func(r *request) bool { return r.is("put", "/log/") })
+	w.succeed(w.restore(db, db.named("s"), "clone", false))
+	w.interfere = nil
+	begin := w.holdWhere(func(r *request) bool { return r.verb == "Change" && r.key == "begin" })
+	if !w.awaitHeld(begin, time.Minute) {
+		panic("no session begins")
+	}
+	w.run(2 * time.Second)
+	w.open(begin)
+	w.recover()
 }
