@@ -72,7 +72,7 @@ lint: ## run gofmt, golangci-lint, go vet, the project's own rules and the API c
 
 # The next four targets draw new seeds. A failure prints the command that repeats it.
 crash: ## cut the power to the log store N (100000) times
-	$(LONG) ./logstore -run '^TestCrash(Random|Encrypted)$$' -crash.n=$(or $(N),100000) | $(QUIET)
+	$(LONG) ./logstore -run '^TestCrash(Random|Encrypted|Paged)$$' -crash.n=$(or $(N),100000) | $(QUIET)
 
 SIM_MANY = $(if $(N),-sim.n=$(N),-sim.time=$(or $(TIME),10m)) -sim.cpus=$(or $(CPUS),1)
 SIM_ONE  = -sim.seed=$(SEED) -sim.lines=$(or $(LINES),150)

@@ -159,7 +159,7 @@ func startDevSegments(ctx context.Context, d *daemon, client *metadata.Client, w
 				Dir: filepath.Join(dir, name), Zone: block.Zone(fmt.Sprintf("zone-%c", 'a'+i%devZones)), Node: block.NodeID(name),
 				Machine: hostName(), Listen: "127.0.0.1:0",
 				Store: logstore.Config{FileSize: devFileSize, Observer: d.flushMetrics(m), OpenFiles: fdlimit.ForFiles(devZones * devPerZone),
-					IndexLimit: memlimit.ForIndex(devZones * devPerZone)},
+					IndexCache: memlimit.ForIndexCache(devZones * devPerZone), IndexLimit: memlimit.ForIndex(devZones * devPerZone)},
 				ScrubEvery: segmentd.DefaultScrubEvery,
 			})
 			cfg.Registry = sharedDiskRegistry{&segmentnode.Registry{Client: client, Worker: worker}}

@@ -50,6 +50,8 @@ func segmentCommand() *cli.Command {
 			stringFlag("node", "", "name of this node (default: generated once, and saved in the data directory)"),
 			machineFlag(),
 			stringFlag("capacity", "", "disk space to use (default: the whole file system)"),
+			&cli.StringFlag{Name: "index-cache", Usage: "memory for the block index; the rest of it is read from the disk when needed " +
+				"(default: a third of the machine's memory, or what the daemon's memory limit allows)"},
 			&cli.IntFlag{Name: "scrub-days", Value: int(segmentd.DefaultScrubEvery / (24 * time.Hour)),
 				Usage: "days between scrubs, which read and verify all data; 0 disables them", EnvVars: envVars("scrub-days")},
 			stringFlag("log-file-size", "", "size of log files, for tests (default 256MiB, less with a capacity below 128GiB)"),
@@ -60,6 +62,20 @@ func segmentCommand() *cli.Command {
 		}, certsFlags()...)...),
 		Action: withConfig(runSegment),
 	}
+}
+
+// minIndexCache is the smallest --index-cache. A smaller value is probably missing its unit.
+const minIndexCache = block.MiB
+
+func indexCacheValue(c *cli.Context) (block.ByteCount, error) {
+	if c.String("index-cache") == "" {
+		return memlimit.ForIndexCache(1), nil
+	}
+	n, err := sizeValue(c, "index-cache")
+	if err == nil && n < minIndexCache {
+		err = usagef(c, "--index-cache must be at least %v, not %v; give a size with a unit, such as 4GiB", minIndexCache, n)
+	}
+	return n, err
 }
 
 func runSegment(c *cli.Context) error {
@@ -76,6 +92,10 @@ func runSegment(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	indexCache, err := indexCacheValue(c)
+	if err != nil {
+		return err
+	}
 	runsOn, err := machineName(c)
 	if err != nil {
 		return err
@@ -84,7 +104,7 @@ func runSegment(c *cli.Context) error {
 	if days < 0 || days > scrubDaysMax {
 		return usagef(c, "--scrub-days must be from 0 to %[2]d, not %[1]d", days, scrubDaysMax)
 	}
-	store := logstore.Config{FileSize: fileSize, OpenFiles: fdlimit.ForFiles(1), IndexLimit: memlimit.ForIndex(1),
+	store := logstore.Config{FileSize: fileSize, OpenFiles: fdlimit.ForFiles(1), IndexCache: indexCache, IndexLimit: memlimit.ForIndex(1),
 		Observer: d.flushMetrics(d.metrics), EmptyCopies: c.Bool("even-if-copies-are-emptied")}
 	if c.Bool("rebuild-index") {
 		return rebuildIndex(c, segmentConfig(d.log, segmentd.Config{Dir: c.String("data"), Capacity: capacity, Store: store}))

@@ -129,7 +129,7 @@ func BenchmarkIndex(b *testing.B) {
 	b.Run("lookup", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if f := g.newestVersion(block.Index(rng.IntN(blocks))); f.At.Flags != format.LocData {
+			if f := g.mustNewest(block.Index(rng.IntN(blocks))); f.At.Flags != format.LocData {
 				b.Fatal("a block is gone")
 			}
 		}

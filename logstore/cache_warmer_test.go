@@ -51,12 +51,12 @@ func TestAppendsAreWarmedForSegmentsBeingRead(t *testing.T) {
 	chainOf(t, other, 3)
 	all := asked()
 	for b := block.Index(7); b <= 9; b++ {
-		at := format.PageNo(g.newestVersion(b).At.Page)
+		at := format.PageNo(g.mustNewest(b).At.Page)
 		if len(all) != 1 || at < all[0].from || at >= all[0].to {
 			t.Errorf("block %d at page %d: %v is wanted", b, at, all)
 		}
 	}
-	if last := other.newestVersion(1).At; len(all) == 1 && format.PageNo(last.Page) < all[0].to {
+	if last := other.mustNewest(1).At; len(all) == 1 && format.PageNo(last.Page) < all[0].to {
 		t.Errorf("%v is wanted, including unread data at page %d", all, last.Page)
 	}
 	prev := g.SCL()

@@ -133,6 +133,7 @@ func (c *checkpointer) selectSlot(found []*ckpt.Manifest) {
 func (c *checkpointer) use(m *ckpt.Manifest, r *restored) {
 	c.selectSlot([]*ckpt.Manifest{m})
 	c.mu.durable, c.mu.covered = m.Generation, m.At
+	c.store.pager.parts.add(m.Parts)
 	live := make(map[ckpt.Generation]int)
 	for _, g := range r.segs {
 		g.mu.index.Settled.EachSaved(func(at blockmap.Saved) { live[ckpt.Generation(at.Part)]++ })
@@ -152,12 +153,10 @@ func (c *checkpointer) initNumbers(names []string) {
 		}
 	}
 	for _, name := range names {
-		for _, prefix := range []string{format.StatePrefix, format.LeavesPrefix} {
-			if n, ok := format.ParseName(prefix, name); ok {
-				c.mu.started = max(c.mu.started, ckpt.Generation(n))
-			}
-		}
+		g, _ := generationOf(name)
+		c.mu.started = max(c.mu.started, g)
 	}
+	c.mu.ended = c.mu.started
 }
 
 // adopt restores what the checkpoint recorded about log file p. If the checkpoint was taken while
@@ -248,7 +247,41 @@ func (o opener) load(m *ckpt.Manifest) (*restored, error) {
 		r.segs[st.Idx] = g
 		ll.want(g, st.Leaves)
 	}
-	return r, ll.load(m.Parts)
+	if o.store.pager.limited() {
+		err := o.readCounts(m, segs)
+		switch {
+		case err == nil:
+			for _, st := range segs {
+				r.segs[st.Idx].mu.index.Settled.RestoreFiles(st.Counts)
+			}
+			return r, ll.load(m.Parts, ll.leaveOnDisk)
+		case isTransient(err):
+			return nil, err
+		}
+		o.store.cfg.Logger.Info("reading the whole index, because the checkpoint has no usable block counts; an older build writes none", "err", err)
+	}
+	return r, ll.load(m.Parts, ll.part)
+}
+
+// readCounts reads the block counts of segs, the segments of the checkpoint m. Error kinds:
+// Corrupt, Unavailable.
+func (o opener) readCounts(m *ckpt.Manifest, segs []*ckpt.Segment) error {
+	name := ckpt.CountsName(m.Generation)
+	f, err := o.store.fs.OpenFile(o.store.file(name), vfs.ReadOnly)
+	if err != nil {
+		return diskError(err, "opening", name)
+	}
+	defer func() { _ = f.Close() }() // read-only
+	size, err := f.Size()
+	if err != nil {
+		return diskError(err, "examining", name)
+	}
+	at := vfs.Offset(0)
+	return ckpt.DecodeCounts(&ckpt.Reader{Left: int(size), In: func(p []byte) error {
+		_, err := f.ReadAt(p, at)
+		at += vfs.Offset(len(p))
+		return diskError(err, "reading", name)
+	}}, m, segs)
 }
 
 // readState reads the state that m names, in chunks. A first pass verifies the checksum, so that
@@ -324,11 +357,12 @@ func (o opener) restore(st *ckpt.Segment, highest format.FileSeq) (*Segment, boo
 }
 
 // leafLoader reads a checkpoint's index leaves in the order in which they are stored in its leaf
-// files (parts).
+// files (parts), or leaves them there for the pager.
 type leafLoader struct {
 	store   *Store
 	highest format.FileSeq // the highest log file that a block may be in
 	todo    []wantedLeaf
+	loaded  block.ByteCount // memory of the leaves read so far
 }
 
 type wantedLeaf struct {
@@ -344,7 +378,8 @@ func (l *leafLoader) want(g *Segment, leaves []blockmap.SavedLeaf) {
 	}
 }
 
-func (l *leafLoader) load(parts []ckpt.Part) error {
+// load calls fn with each leaf file, and the leaves that are wanted from it.
+func (l *leafLoader) load(parts []ckpt.Part, fn func(ckpt.Part, []wantedLeaf) error) error {
 	slices.SortFunc(l.todo, func(a, b wantedLeaf) int {
 		return cmp.Or(cmp.Compare(a.Saved.Part, b.Saved.Part), cmp.Compare(a.Saved.At, b.Saved.At))
 	})
@@ -353,7 +388,13 @@ func (l *leafLoader) load(parts []ckpt.Part) error {
 		for n < len(l.todo) && ckpt.Generation(l.todo[n].Saved.Part) == p.Generation {
 			n++
 		}
-		if err := l.part(p, l.todo[:n]); err != nil {
+		if n == 0 {
+			continue
+		}
+		if last := l.todo[n-1].Saved.At; int(last) >= p.Leaves {
+			return block.Errorf(block.Corrupt, "checkpoint needs index leaf %d, but there are only %d leaves in %s", last, p.Leaves, ckpt.LeavesName(p.Generation))
+		}
+		if err := fn(p, l.todo[:n]); err != nil {
 			return err
 		}
 		l.todo = l.todo[n:]
@@ -364,11 +405,24 @@ func (l *leafLoader) load(parts []ckpt.Part) error {
 	return nil
 }
 
+// leaveOnDisk restores the wanted index leaves as evicted. It checks only the length of their file.
+func (l *leafLoader) leaveOnDisk(p ckpt.Part, want []wantedLeaf) error {
+	name := ckpt.LeavesName(p.Generation)
+	size, err := l.store.fs.Stat(l.store.file(name))
+	if err != nil {
+		return missingAsCorrupt(diskError(err, "examining", name), name)
+	}
+	if size < ckpt.LeavesSize(p.Leaves) {
+		return block.Errorf(block.Corrupt, "%s has %v, too little for its %d index leaves", name, size, p.Leaves)
+	}
+	for _, w := range want {
+		w.base.RestoreEvicted(blockmap.Stored{No: w.No, At: w.Saved})
+	}
+	return nil
+}
+
 // part reads the wanted index leaves from the leaf file p, in ascending order.
 func (l *leafLoader) part(p ckpt.Part, want []wantedLeaf) error {
-	if len(want) == 0 {
-		return nil
-	}
 	name := ckpt.LeavesName(p.Generation)
 	f, err := l.store.fs.OpenFile(l.store.file(name), l.store.allocator.mode)
 	if err != nil {
@@ -380,9 +434,6 @@ func (l *leafLoader) part(p ckpt.Part, want []wantedLeaf) error {
 	for len(want) > 0 {
 		first := int(want[0].Saved.At) / ckpt.LeavesPerChunk * ckpt.LeavesPerChunk
 		n := min(ckpt.LeavesPerChunk, p.Leaves-first)
-		if n <= 0 {
-			return block.Errorf(block.Corrupt, "checkpoint needs index leaf %d, but there are only %d leaves in %s", want[0].Saved.At, p.Leaves, name)
-		}
 		b := buf.Bytes()[:ckpt.LeavesSize(n)]
 		if _, err := f.ReadAt(b, vfs.Offset(first)*ckpt.LeafSize); err != nil {
 			if errors.Is(err, io.EOF) {
@@ -406,8 +457,12 @@ func (l *leafLoader) chunk(name string, b []byte, first, n int, want []wantedLea
 		if got := block.Checksum(p); got != at.Sum && !mutant.On(mutant.CorruptLeafAccepted) {
 			return nil, block.Errorf(block.Corrupt, "index leaf %d of %s has checksum %08x instead of %08x", at.At, name, uint32(got), uint32(at.Sum))
 		}
+		before := want[0].base.Cached()
 		if !want[0].base.Load(want[0].No, p, at, uint32(l.highest)) {
 			return nil, block.Errorf(block.Corrupt, "index leaf %d of %s refers to a log file that never existed", at.At, name)
+		}
+		if l.loaded += want[0].base.Cached() - before; int64(l.loaded) > l.store.pager.budget.Load() {
+			want[0].base.EvictLeaf(want[0].No)
 		}
 		want = want[1:]
 	}

@@ -19,11 +19,13 @@ import (
 // take writes a checkpoint of everything applied so far, and makes it the current one. It is
 // durable when take returns. If the power fails earlier, no manifest names the partly written
 // files, so they are ignored. The two previous checkpoints stay intact until the manifest is
-// written. Error kinds: NoSpace (nothing has changed), Unavailable; errStopped.
+// written. Error kinds: NoSpace (nothing has changed), Unavailable; errStopped, and any from
+// readLeaf.
 func (c *checkpointer) take(stop <-chan struct{}) error {
 	c.taking.Lock()
 	defer c.taking.Unlock()
 	g := c.begin()
+	defer c.finish()
 	s := c.store
 	logged := s.stats.bytes.Load()
 	was := s.cfg.Clock.Now()
@@ -38,7 +40,9 @@ func (c *checkpointer) take(stop <-chan struct{}) error {
 		snap.abandon()
 		return err
 	}
+	s.pager.parts.add(m.Parts)
 	snap.commit()
+	s.pager.parts.keepOnly(m.Parts)
 	c.logged, c.parts = logged, parts
 	c.manifests[c.slot] = m
 	c.slot = 1 - c.slot
@@ -55,13 +59,18 @@ func (c *checkpointer) write(g ckpt.Generation, snap *snapshot, stop <-chan stru
 	if err := c.writeLeaves(g, snap, stop); err != nil {
 		return nil, nil, err
 	}
-	length, sum, err := c.writeState(g, snap, stop)
+	length, sum, err := c.writeStream(ckpt.StateName(g), stop, func(w *ckpt.Writer) error {
+		return ckpt.EncodeState(w, snap.files, snap.segs, c.store.spans.segmentsIn)
+	})
 	if err != nil {
 		return nil, nil, err
 	}
 	m := &ckpt.Manifest{
 		Disk: c.store.disk, Generation: g, StateLength: length, StateSum: sum,
 		NextSegment: snap.next, At: snap.at,
+	}
+	if _, _, err := c.writeStream(ckpt.CountsName(g), stop, func(w *ckpt.Writer) error { return ckpt.EncodeCounts(w, m, snap.segs) }); err != nil {
+		return nil, nil, err
 	}
 	for i := range snap.files {
 		m.Files = append(m.Files, snap.files[i].Seq)
@@ -106,8 +115,16 @@ func (c *checkpointer) writeChunks(w vfs.File, name string, g ckpt.Generation, s
 		n := min(ckpt.LeavesPerWrite, len(snap.frozen)-done)
 		p := buf.Bytes()[:ckpt.LeavesSize(n)]
 		clear(p[n*ckpt.LeafSize:])
+		for _, f := range snap.frozen[done : done+n] {
+			if base, evicted := f.blocks.Base(); evicted {
+				c.store.pager.parts.prefetch(base)
+			}
+		}
 		for i := range n {
 			f := &snap.frozen[done+i]
+			if err := f.resolve(); err != nil {
+				return err
+			}
 			f.saved().Saved = blockmap.Saved{Part: uint32(g), At: uint32(done + i), Sum: f.blocks.Encode(p[i*ckpt.LeafSize : (i+1)*ckpt.LeafSize])}
 		}
 		if err := w.WritevAt([][]byte{p}, vfs.Offset(done)*ckpt.LeafSize); err != nil {
@@ -123,11 +140,10 @@ func (c *checkpointer) writeChunks(w vfs.File, name string, g ckpt.Generation, s
 	return nil
 }
 
-// writeState writes the checkpoint's state file in chunks, with pauses as in writeLeaves. The file
-// can be large: it has an entry for each pair of log file and segment, and for each 2 MiB of a
-// segment up to its last written block.
-func (c *checkpointer) writeState(g ckpt.Generation, snap *snapshot, stop <-chan struct{}) (length block.ByteCount, sum block.Sum, err error) {
-	name := ckpt.StateName(g)
+// writeStream writes the checkpoint's state or counts in chunks, with pauses as in writeLeaves. The
+// state can be large: it has an entry for each pair of log file and segment, and for each 2 MiB of
+// a segment up to its last written block.
+func (c *checkpointer) writeStream(name string, stop <-chan struct{}, encode func(*ckpt.Writer) error) (length block.ByteCount, sum block.Sum, err error) {
 	err = c.store.allocator.withFile(name, vfs.Create, func(f vfs.File) error {
 		w := ckpt.Writer{Out: func(p []byte) error {
 			if length > 0 && !c.pause(ckptPause, stop) {
@@ -140,7 +156,7 @@ func (c *checkpointer) writeState(g ckpt.Generation, snap *snapshot, stop <-chan
 			length, sum = length+block.ByteCount(len(p)), sum.Extend(p)
 			return nil
 		}}
-		if err := ckpt.EncodeState(&w, snap.files, snap.segs, c.store.spans.segmentsIn); err != nil {
+		if err := encode(&w); err != nil {
 			return err
 		}
 		return flushError(f.SyncMeta(), "syncing", name)
@@ -190,8 +206,14 @@ func (c *checkpointer) removeUnreferenced() error {
 	if err != nil {
 		return diskError(err, "listing", c.store.dir)
 	}
+	var used []string
+	for _, m := range c.manifests {
+		if m != nil {
+			used = append(append(used, m.Names()...), ckpt.CountsName(m.Generation))
+		}
+	}
 	for _, name := range names {
-		if !isCheckpointData(name) || slices.ContainsFunc(c.manifests[:], func(m *ckpt.Manifest) bool { return m != nil && slices.Contains(m.Names(), name) }) {
+		if !isCheckpointData(name) || slices.Contains(used, name) {
 			continue
 		}
 		if err := c.remove(name); err != nil {
@@ -211,14 +233,23 @@ func (c *checkpointer) remove(name string) error {
 
 // isCheckpointData reports whether name is one of a checkpoint's files other than its manifest.
 func isCheckpointData(name string) bool {
-	_, state := format.ParseName(format.StatePrefix, name)
-	_, leaves := format.ParseName(format.LeavesPrefix, name)
-	return state || leaves
+	_, ok := generationOf(name)
+	return ok
+}
+
+// generationOf returns the checkpoint that wrote a file, other than a manifest.
+func generationOf(name string) (ckpt.Generation, bool) {
+	for _, prefix := range []string{format.StatePrefix, format.LeavesPrefix, format.CountsPrefix} {
+		if n, ok := format.ParseName(prefix, name); ok {
+			return ckpt.Generation(n), true
+		}
+	}
+	return 0, false
 }
 
 // discard removes the files of a failed checkpoint. The next checkpoint removes any that are left.
 func (c *checkpointer) discard(g ckpt.Generation) {
-	for _, name := range []string{ckpt.StateName(g), ckpt.LeavesName(g)} {
+	for _, name := range []string{ckpt.StateName(g), ckpt.LeavesName(g), ckpt.CountsName(g)} {
 		_ = c.remove(name)
 	}
 }
@@ -250,6 +281,26 @@ type frozenLeaf struct {
 
 func (f *frozenLeaf) saved() *blockmap.SavedLeaf { return &f.state.Leaves[f.leaf] }
 
+// resolve computes the blocks of a leaf that was evicted when the snapshot was taken, from its
+// saved copy and its journal. Error kinds: any from readLeaf.
+func (f *frozenLeaf) resolve() error {
+	base, evicted := f.blocks.Base()
+	if !evicted {
+		return nil
+	}
+	g, l := f.seg, blockmap.Stored{No: f.saved().No, At: base}
+	buf, err := g.readLeaf(l, mayWait)
+	if err != nil {
+		return err
+	}
+	defer buf.release()
+	f.blocks.Resolve(buf.leaf, &f.state.Counts)
+	if !f.blocks.Counted() {
+		g.reload(l, buf.leaf)
+	}
+	return nil
+}
+
 // snapshot captures all segments. It freezes (makes copy-on-write) the index leaves that must be
 // written: dirty leaves, and leaves stored in one of the leaf files in rewrite.
 func (c *checkpointer) snapshot(rewrite map[ckpt.Generation]bool) *snapshot {
@@ -273,7 +324,7 @@ func (c *snapshot) addSegment(g *Segment, rewrite map[ckpt.Generation]bool) {
 	s := &ckpt.Segment{
 		Idx: g.idx, ID: g.id, Promised: g.mu.promised, Declared: g.mu.health.declared, Told: g.mu.lastWasStatus,
 		Applied: g.mu.applied, Config: g.mu.config, Chain: x.Chain.Contents(), Opens: x.Opens,
-		Since: x.Settled.Since, Hydration: x.Hydration.Clone(),
+		Since: x.Settled.Since, Hydration: x.Hydration.Clone(), Counts: slices.Clone(x.Settled.Files()),
 	}
 	c.segs = append(c.segs, s)
 	for _, entries := range [][]index.Entry{s.Chain.Path, s.Chain.Branches, s.Chain.Pending} {
@@ -307,6 +358,7 @@ func (c *snapshot) commit() {
 		f := &c.frozen[i]
 		f.seg.mu.Lock()
 		f.seg.mu.index.Settled.Keep(f.saved().No, f.saved().Saved)
+		f.seg.weighLocked()
 		f.seg.mu.Unlock()
 	}
 }
@@ -317,6 +369,7 @@ func (c *snapshot) abandon() {
 		f := &c.frozen[i]
 		f.seg.mu.Lock()
 		f.seg.mu.index.Settled.Spoil(f.saved().No, f.blocks)
+		f.seg.weighLocked()
 		f.seg.mu.Unlock()
 	}
 }

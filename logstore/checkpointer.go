@@ -28,7 +28,8 @@ type checkpointer struct {
 		sync.Mutex
 		wanted           bool
 		started, durable ckpt.Generation
-		covered          ckpt.Positions // log positions of the durable checkpoint
+		ended            ckpt.Generation // the last that has succeeded or failed
+		covered          ckpt.Positions  // log positions of the durable checkpoint
 	}
 
 	// taking is held while a checkpoint is taken. It guards the fields below.
@@ -72,6 +73,17 @@ func (c *checkpointer) request() ckpt.Generation {
 	c.mu.wanted = true
 	c.wake.notify()
 	return c.mu.started + 1
+}
+
+// hurry makes sure that a checkpoint is in progress or about to start, without pauses. It is used
+// when memory is short. Unlike request, it asks for no further checkpoint if one is in progress,
+// because that one may free enough.
+func (c *checkpointer) hurry() {
+	c.mu.Lock()
+	c.mu.wanted = c.mu.wanted || c.mu.started == c.mu.ended
+	c.mu.Unlock()
+	c.wake.notify()
+	c.expedite()
 }
 
 // covers reports whether the current checkpoint includes all of f, so that no replay reads f.
@@ -118,6 +130,14 @@ func (c *checkpointer) begin() ckpt.Generation {
 	c.mu.started++
 	c.mu.wanted = false
 	return c.mu.started
+}
+
+// finish records that no checkpoint is in progress, and lets the pager use its result.
+func (c *checkpointer) finish() {
+	c.mu.Lock()
+	c.mu.ended = c.mu.started
+	c.mu.Unlock()
+	c.store.pager.wake.notify()
 }
 
 // end records that the checkpoint m is durable.
@@ -170,6 +190,9 @@ func (c *checkpointer) attempt(stop <-chan struct{}) bool {
 		return rest == 0 || c.urgent.wait(c.store.cfg.Clock, rest, stop)
 	case errors.Is(err, errStopped):
 		return false
+	case isLeafError(err): // already reported; the cleaner rebuilds the leaf
+		c.retryLater()
+		return sleep(c.store.cfg.Clock, fillRetry, stop)
 	case !isFatal(err):
 		c.store.cfg.Logger.Error("no space for a checkpoint; until one is written, a restart takes longer and garbage collection waits", "err", err)
 		c.retryLater()

@@ -31,8 +31,10 @@ type cleaner struct {
 	// These fields belong to the cleaner's goroutine.
 	cold    coldLog
 	emptied []emptiedFile
-	retryAt time.Time // while stuck, when to retry
-	pacer   reclaim.Pacer
+	retryAt time.Time // while stuck or backing off, when to retry
+	// backingOff is set after cleaning has met an index leaf that cannot be read.
+	backingOff bool
+	pacer      reclaim.Pacer
 
 	mu struct {
 		sync.Mutex
@@ -86,6 +88,7 @@ func (c *cleaner) run(stop <-chan struct{}) {
 func (c *cleaner) step(stop <-chan struct{}) (again time.Duration) {
 	c.releaseDropped()
 	c.recycleRetired()
+	c.rebuildLeaves(stop)
 	r, written := c.updateRoom(), c.pacer.Written()
 	c.collectEmpty(r)
 	if c.store.Failed() != nil {
@@ -100,7 +103,7 @@ func (c *cleaner) step(stop <-chan struct{}) (again time.Duration) {
 		return 0
 	case r.Short() && c.pacer.Written() != written:
 		return cleanPollBusy
-	case r.Short() || !freed:
+	case r.Short() || !freed || c.store.pager.failing.Load():
 		return cleanPollIdle
 	}
 	return cleanPollSlow
@@ -110,7 +113,8 @@ func (c *cleaner) step(stop <-chan struct{}) (again time.Duration) {
 // client writes, the one that is most worth cleaning.
 func (c *cleaner) cleanSome(r reclaim.Room, stop <-chan struct{}) bool {
 	owes := c.isBehind(r)
-	mayTry := !c.stuck.Load() || c.store.cfg.Clock.Now().After(c.retryAt) // back off while the disk is full
+	c.backingOff = c.backingOff && c.store.pager.failing.Load()
+	mayTry := !c.stuck.Load() && !c.backingOff || c.store.cfg.Clock.Now().After(c.retryAt)
 	return mayTry && (c.salvageOne(stop) || owes && c.cleanOne(r, stop))
 }
 
@@ -158,8 +162,9 @@ func (c *cleaner) releaseDropped() {
 		x, a := g.mu.index, g.mu.accounts
 		g.mu.index, g.mu.accounts = index.Index{}, indexAccounts{}
 		g.mu.Unlock()
-		c.store.liveCounts.memory.Add(-int64(a.memory))
-		x.References(func(l format.Location, n int) { a.Add(l, -n) })
+		a.Weigh(0)
+		a.weighLeaves(0, 0)
+		x.Counts(func(l format.Location, n int) { a.Add(l, -n) })
 	}
 }
 
@@ -310,6 +315,9 @@ func (c *cleaner) cleaningFailed(f *logFile, err error) {
 		}
 	case isTransient(err): // the file will be retried
 		c.store.hot.warnTransient(err)
+	case isLeafError(err): // the file will be retried once the leaf is rebuilt
+		c.retryAt = c.store.cfg.Clock.Now().Add(cleanRetry)
+		c.backingOff = true
 	case kind == block.Closed || kind == block.NotFound: // store closing, or segment dropped
 	default: // a read failed; a failed write would have failed the store
 		f.stuck.Store(f.live.Load())

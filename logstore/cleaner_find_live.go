@@ -39,27 +39,46 @@ type move struct {
 
 // surveyFile reads the batch headers of f, and asks the indexes which of its contents are live. For
 // ranges that cannot be decoded, it finds the live blocks from the indexes alone (see salvage).
-// Error kinds: Unavailable, Closed.
+// Error kinds: Unavailable, Closed, Corrupt (an index leaf cannot be read).
 func (s *Store) surveyFile(f *logFile) (*survey, error) {
+	var v *survey
+	lost, err := s.eachRecord(f, func() { v = newSurvey() }, func(r format.Logged, at format.Location) error {
+		return s.surveyRecord(v, r, at)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return v, s.salvage(v, f, lost)
+}
+
+// recordFunc is called with a record of a log file, and the location of its payload.
+type recordFunc func(r format.Logged, at format.Location) error
+
+// eachRecord calls begin, and then fn for each record of f. It reads them from the footer, and
+// starts again with the batches if that is missing or damaged. It returns the page ranges that
+// cannot be decoded. Error kinds: Unavailable, Closed, and any from fn.
+func (s *Store) eachRecord(f *logFile, begin func(), fn recordFunc) (lost []ckpt.Gap, err error) {
 	if !f.pin() {
 		return nil, f.goneError()
 	}
 	defer func() { _ = f.unpin() }() // at most closes a read-only file
-	if v := s.surveyFooter(f); v != nil {
-		return v, nil
+	begin()
+	if done, err := eachInFooter(f, fn); done || err != nil {
+		return nil, err
 	}
-	v := newSurvey()
+	begin()
 	end := format.PageNo(f.end.Load())
 	rd := newFrameReader(f, f.source(bigWindow*format.PageSize, true), end)
 	defer rd.close()
-	var lost []ckpt.Gap
 	for at := format.PageNo(format.HeaderCopies); at < end; {
 		st, err := rd.decode(at)
 		if err != nil {
 			return nil, err
 		}
 		if st == format.FrameGood {
-			s.surveyBatch(v, f, &rd.frame)
+			if err := eachInBatch(f, &rd.frame, fn); err != nil {
+				return nil, err
+			}
 			at = rd.frame.End()
 			continue
 		}
@@ -73,25 +92,33 @@ func (s *Store) surveyFile(f *logFile) (*survey, error) {
 		lost = append(lost, ckpt.Gap{From: at, To: next})
 		at = next
 	}
-	s.salvage(v, f, lost)
-	return v, nil
+	return lost, nil
 }
 
-// surveyFooter finds what is live in log file f from its footer. It returns nil if none is intact.
-func (s *Store) surveyFooter(f *logFile) *survey {
+// eachInFooter calls fn for each record in the footer of f. It returns false if none is intact.
+func eachInFooter(f *logFile, fn recordFunc) (done bool, err error) {
 	t := readFooter(f, f.uncached(true))
 	if t == nil {
-		return nil
+		return false, nil
 	}
-	v, fr := newSurvey(), format.Frame{}
-	for rest := t.Body; len(rest) > 0; {
+	var fr format.Frame
+	for rest := t.Body; len(rest) > 0 && err == nil; {
 		var st format.FrameState
 		if rest, st = fr.DecodeFooter(rest, &f.header); st != format.FrameGood {
-			return nil
+			return false, nil
 		}
-		s.surveyBatch(v, f, &fr)
+		err = eachInBatch(f, &fr, fn)
 	}
-	return v
+	return true, err
+}
+
+func eachInBatch(f *logFile, fr *format.Frame, fn recordFunc) error {
+	for _, r := range fr.Each() {
+		if err := fn(r, r.Desc.At(f.header.Seq, r.At)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func newSurvey() *survey {
@@ -107,30 +134,24 @@ func (s *Store) skipUndecodable(f *logFile, rd *frameReader, at format.PageNo) (
 	return rd.findNext(at, 0)
 }
 
-func (s *Store) surveyBatch(v *survey, f *logFile, fr *format.Frame) {
-	for _, r := range fr.Each() {
-		s.surveyRecord(v, r, r.Desc.At(f.header.Seq, r.At))
-	}
-}
-
-func (s *Store) surveyRecord(v *survey, r format.Logged, at format.Location) {
+func (s *Store) surveyRecord(v *survey, r format.Logged, at format.Location) (err error) {
 	d := r.Desc
 	switch d.Type {
 	case format.TypeSyncMark:
-		return
+		return nil
 	case format.TypeFree:
 		v.frees = append(v.frees, format.FileSeq(d.Block))
-		return
+		return nil
 	case format.TypeSeal:
 		v.seals = append(v.seals, *d)
-		return
+		return nil
 	case format.TypeDrop:
 		v.drops = append(v.drops, d.Seg)
-		return
+		return nil
 	}
 	g := s.byIndex(d.Seg)
 	if g == nil {
-		return
+		return nil
 	}
 	v.segments[g] = true
 	switch d.Type {
@@ -142,10 +163,11 @@ func (s *Store) surveyRecord(v *survey, r format.Logged, at format.Location) {
 		if len(r.Sums) == 0 {
 			v.tombstones = append(v.tombstones, item{seg: g, d: *d})
 		}
-		v.moves = liveRuns(g, v.moves, r, at)
+		err = v.addLiveRuns(g, r, at)
 	case format.TypeWrite, format.TypeReloc:
-		v.moves = liveRuns(g, v.moves, r, at)
+		err = v.addLiveRuns(g, r, at)
 	}
+	return err
 }
 
 func (s *Store) byIndex(i format.SegIndex) *Segment {
@@ -154,20 +176,28 @@ func (s *Store) byIndex(i format.SegIndex) *Segment {
 	return s.mu.byIndex[i]
 }
 
-// liveRuns appends a move for each range of r's blocks that is still live, that is, which the index
-// still locates in this record's payload.
-func liveRuns(g *Segment, moves []move, r format.Logged, at format.Location) []move {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	from := 0
-	for i := range r.Sums {
-		if g.mu.index.PointsAt(block.Index(r.Desc.Block)+block.Index(i), r.Desc.LSN, at.Plus(i)) {
-			continue
+// addLiveRuns adds a move for each range of r's blocks that is still live, that is, which the index
+// still locates in this record's payload. Error kinds: any from withLeaves.
+func (v *survey) addLiveRuns(g *Segment, r format.Logged, at format.Location) error {
+	first, x := block.Index(r.Desc.Block), &g.mu.index
+	add := func() error {
+		from := 0
+		for i := range r.Sums {
+			if !x.PointsAt(first+block.Index(i), r.Desc.LSN, at.Plus(i)) {
+				v.moves = appendMove(g, v.moves, r, at, from, i)
+				from = i + 1
+			}
 		}
-		moves = appendMove(g, moves, r, at, from, i)
-		from = i + 1
+		v.moves = appendMove(g, v.moves, r, at, from, len(r.Sums))
+		return nil
 	}
-	return appendMove(g, moves, r, at, from, len(r.Sums))
+	g.mu.RLock()
+	if n := block.Count(len(r.Sums)); x.HasSettledIn(at.File) && !x.Settled.Has(first, n) {
+		g.mu.RUnlock()
+		return g.loadLeaves(first, n, mayWait, add)
+	}
+	defer g.mu.RUnlock()
+	return add()
 }
 
 func appendMove(g *Segment, moves []move, r format.Logged, at format.Location, from, to int) []move {
@@ -226,7 +256,7 @@ func (g *Segment) hasBadBlocksIn(f format.FileSeq) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	for b, l := range g.mu.bad {
-		if l.File == f && g.mu.index.Newest(b).At == l {
+		if l.File == f && g.mu.index.MayBeNewest(b, l) {
 			return true
 		}
 	}
@@ -240,12 +270,14 @@ func (f *logFile) isBroken() bool {
 }
 
 // salvage adds to v all that must be preserved from the unreadable page ranges (lost) of file f.
-func (s *Store) salvage(v *survey, f *logFile, lost []ckpt.Gap) {
+func (s *Store) salvage(v *survey, f *logFile, lost []ckpt.Gap) (err error) {
 	if len(lost) == 0 {
-		return
+		return nil
 	}
 	for _, g := range s.Segments() {
-		v.moves = g.salvageMoves(v.moves, f, lost)
+		if v.moves, err = g.salvageMoves(v.moves, f, lost); err != nil {
+			return err
+		}
 	}
 	slices.SortStableFunc(v.moves, func(a, b move) int { return cmp.Compare(a.at, b.at) })
 	for _, of := range s.spans.segmentsIn(f.header.Seq) {
@@ -269,23 +301,15 @@ func (s *Store) salvage(v *survey, f *logFile, lost []ckpt.Gap) {
 			v.seals = append(v.seals, format.Descriptor{Type: format.TypeSeal, Block: uint32(h.Seq), Count: o.end.Load()})
 		}
 	}
+	return nil
 }
 
 // salvageMoves appends a move for each of the segment's live blocks in the page ranges of f whose
 // batch headers are lost. The index keeps no LSN for a version at or below the floor (the oldest
 // readable LSN), so such a block gets the highest LSN that it can have (L8). An encrypted block's
 // nonce and tag were in the header, so it is marked as damaged, to be repaired from peers.
-func (g *Segment) salvageMoves(moves []move, f *logFile, lost []ckpt.Gap) []move {
+func (g *Segment) salvageMoves(moves []move, f *logFile, lost []ckpt.Gap) ([]move, error) {
 	bad := make(map[block.Index]format.Location)
-	defer func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		for b, l := range bad {
-			g.noteBadLocked(b, l)
-		}
-	}()
-	g.mu.RLock()
-	defer g.mu.RUnlock()
 	x := &g.mu.index
 	add := func(b block.Index, l format.Location, sum block.Sum, lsn, prev block.LSN) {
 		at := format.PageNo(l.Page)
@@ -293,7 +317,7 @@ func (g *Segment) salvageMoves(moves []move, f *logFile, lost []ckpt.Gap) []move
 			return
 		}
 		if l.Flags == format.LocEncrypted {
-			if x.Newest(b).At == l {
+			if x.MayBeNewest(b, l) {
 				bad[b] = l
 			}
 			return
@@ -303,19 +327,27 @@ func (g *Segment) salvageMoves(moves []move, f *logFile, lost []ckpt.Gap) []move
 			d: format.Descriptor{Seg: g.idx, Type: format.TypeReloc, LSN: lsn, Prev: prev, Block: uint32(b), Count: 1, Source: l},
 		})
 	}
-	newest := x.Hydration.Newest(x.Chain.Floor())
-	x.Settled.Each(func(b block.Index, p blockmap.Location, sum block.Sum) {
-		add(b, format.Unpacked(p), sum, newest, newest)
-	})
 	record := func(e index.Entry) {
 		for i := range e.Value.Data() {
 			l, sum := e.Value.At(i)
 			add(e.Value.Block+block.Index(i), l, sum, e.LSN, e.Prev)
 		}
 	}
+	// The records come first, so that one that settles in the meantime is not missed.
+	g.mu.RLock()
 	for _, e := range x.Chain.Path() {
 		record(e)
 	}
 	x.Chain.OffPath(record)
-	return moves
+	g.mu.RUnlock()
+	err := g.eachSettled(func() bool { return x.HasSettledIn(f.header.Seq) }, func(b block.Index, p blockmap.Location, sum block.Sum) {
+		newest := x.Hydration.Newest(x.Chain.Floor())
+		add(b, format.Unpacked(p), sum, newest, newest)
+	})
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for b, l := range bad {
+		g.noteBadLocked(b, l)
+	}
+	return moves, err
 }

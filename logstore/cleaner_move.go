@@ -47,6 +47,11 @@ func (c *cleaner) clean(f *logFile, stop <-chan struct{}) (*survey, error) {
 	if err := m.flush(); err != nil {
 		return nil, err
 	}
+	for g := range v.segments { // f's live count is exact only afterwards
+		if err := g.countChanges(); err != nil {
+			return nil, err
+		}
+	}
 	return v, c.copyTombstones(v, f)
 }
 

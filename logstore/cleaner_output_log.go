@@ -52,6 +52,8 @@ type coldLog struct {
 	// needsSyncMark is set until an empty SYNCMARK record follows the last write. That record proves
 	// to a replay that the write was durable.
 	needsSyncMark bool
+	// urgent lets the log take the last free file, for a record that checkpoints are waiting for.
+	urgent bool
 }
 
 // flush writes the batch of moved blocks durably, and points the indexes at them. On an error it
@@ -87,8 +89,11 @@ func (c *coldLog) rollOver() error {
 	if err := c.store.Failed(); err != nil { // a failed attempt may already have named the next file
 		return err
 	}
-	old := c.head
-	hd, err := c.store.allocator.newHead(format.FileHeader{Kind: format.Cold, PrevSeq: c.last, PrevValid: old.next, FirstBatch: c.next}, classCleaner)
+	old, class := c.head, classCleaner
+	if c.urgent {
+		class = classControl
+	}
+	hd, err := c.store.allocator.newHead(format.FileHeader{Kind: format.Cold, PrevSeq: c.last, PrevValid: old.next, FirstBatch: c.next}, class)
 	if err != nil {
 		return c.checkFatal(err)
 	}
@@ -135,6 +140,7 @@ func (g *Segment) applyReloc(d *format.Descriptor, to format.Location) {
 	defer g.mu.Unlock()
 	if !g.dropped.Load() {
 		g.mu.index.RelocateRun(d, to)
+		g.weighLocked()
 	}
 }
 
@@ -202,6 +208,17 @@ func (it *item) slice(from, to int) item {
 		c.cipherMeta = it.cipherMeta[from:to]
 	}
 	return c
+}
+
+// forbidRebuild durably logs a HYDRATE record, at which an index rebuild from the log alone empties
+// the segment. Error kinds: NoSpace, Unavailable.
+func (c *coldLog) forbidRebuild(g *Segment) error {
+	c.urgent = true
+	defer func() { c.urgent = false }()
+	if err := c.add(item{seg: g, d: format.Descriptor{Seg: g.idx, Type: format.TypeHydrate}}); err != nil {
+		return err
+	}
+	return c.writeSyncMark()
 }
 
 // writeSyncMark appends an empty record, so a replay knows that earlier batches were durable (T14).

@@ -232,7 +232,7 @@ func TestReaderKeepsACleanedFile(t *testing.T) {
 	f := s.files.Load().all[0]
 	r := ReadResult{Buf: make([]byte, 8*block.Size)}
 	r.reset(g, 1)
-	must(t, g.planRead(g.SCL(), 1, 8, &r)) // the first half of a read, before it goes to the disk
+	must(t, g.planRead(g.SCL(), 1, 8, mayWait, &r)) // the first half of a read, before it goes to the disk
 	_, err := s.cleaner.clean(f, nil)
 	must(t, err)
 	freeAll(t, s)

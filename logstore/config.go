@@ -54,8 +54,11 @@ type Config struct {
 	// space for log files, but at most 256 MiB and at least one file. Large checkpoints are spaced
 	// further apart.
 	CheckpointEvery block.ByteCount
-	// IndexLimit limits the memory of the indexes. 0 means no limit. As they approach it, the store
-	// behaves as if its disk were filling up.
+	// IndexCache limits the memory for index leaves, which are nearly all of an index. The leaves that
+	// do not fit are read from the checkpoint when they are needed. 0 means no limit but IndexLimit.
+	IndexCache block.ByteCount
+	// IndexLimit limits the memory of the indexes, including the leaves. 0 means no limit. If the part
+	// that cannot be evicted approaches it, the store behaves as if its disk were filling up.
 	IndexLimit block.ByteCount
 	// OpenFiles is the number of descriptors for reading log files that are cached in addition to
 	// those in use, so that frequently read files need not be reopened. 0 means DefaultOpenFiles.
@@ -72,8 +75,8 @@ type Config struct {
 	fromLog bool
 	// freeImmediately frees empty files at once, even if there is room. It is for tests.
 	freeImmediately bool
-	// manual disables the store's background work (zero-filling, cleaning, checkpoints, footers and
-	// cache warming), and all waiting for that work. It is for tests and for Rebuild.
+	// manual disables the store's background work (zero-filling, cleaning, checkpoints, footers, paging
+	// and cache warming), and all waiting for that work. It is for tests and for Rebuild.
 	manual bool
 	// footerFrom, if not 0, overrides the constant footerFrom. It is for tests with small files.
 	footerFrom format.PageNo

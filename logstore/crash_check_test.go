@@ -90,6 +90,10 @@ func (c *crasher) check(disk *memfs.FS, what string, r *rand.Rand) {
 	}
 	defer func() { _ = s.Close() }()
 	if h != nil {
+		if c.plan.paged {
+			scrubLeaves(c.t, s)
+			s.cleaner.rebuildLeaves(nil)
+		}
 		c.checkCorrupted(s, h, what)
 		return
 	}
@@ -99,6 +103,9 @@ func (c *crasher) check(disk *memfs.FS, what string, r *rand.Rand) {
 	found := c.explain(s)
 	if found == nil {
 		c.fatalf("%s: the store is not a prefix of what was enqueued\n%s", what, c.differences(s))
+	}
+	if c.plan.paged {
+		checkLedger(c.t, s)
 	}
 	if r.IntN(c.plan.again) == 0 {
 		c.crashAgain(s, disk, found, what)
@@ -295,7 +302,7 @@ func (c *crasher) most() (most, dropping map[int]*modelSegment) {
 // checkpoints.
 func (c *crasher) checkIntact(s *Store, what string) {
 	for _, d := range s.Damage() {
-		if d.Kind != DamageHeader && d.Kind != DamageCheckpoint {
+		if d.Kind != DamageHeader && d.Kind != DamageCheckpoint && d.Kind != DamageLeaf {
 			c.fatalf("%s: the log is intact, but the reported damage is %v", what, s.Damage())
 		}
 	}
@@ -327,7 +334,7 @@ func (c *crasher) checkImage(s *Store, h *corruption, n int, m *modelSegment, wh
 	for b := range block.Index(crashBlocks) {
 		err := g.ReadAt(st.SCL, b, 1, &r)
 		if block.KindOf(err) == block.Corrupt && len(s.Damage()) > 0 {
-			if l := g.newestVersion(b).At; !h.excuses(s, l) {
+			if l := g.mustNewest(b).At; !h.excuses(s, l) {
 				c.fatalf("%s: block %d of segment %d at page %d of file %d is refused, which was not corrupted: %v", what, b, n, l.Page, l.File, err)
 			}
 			continue

@@ -60,6 +60,9 @@ func (c *crasher) corrupt(disk *memfs.FS, r *rand.Rand) *corruption {
 		h.corruptBatch, h.corruptBatch, h.corruptCheckpoint, h.corruptCheckpoint, h.corruptHeader, h.corruptBothHeaders, h.corruptFooter,
 		h.loseWrite, h.cutWrite, h.misdirect, h.misdirect, h.loseName,
 	}
+	if c.plan.paged && r.IntN(2) == 0 {
+		kinds = []func(*rand.Rand) bool{h.corruptCheckpoint}
+	}
 	if len(h.all) == 0 || !kinds[r.IntN(len(kinds))](r) {
 		h.close()
 		return nil

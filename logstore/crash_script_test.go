@@ -62,6 +62,8 @@ type crashPlan struct {
 	bare int
 	// encrypted makes all segments but the first encrypted.
 	encrypted bool
+	// paged leaves no memory for index leaves, so that all are evicted as soon as they can be.
+	paged bool
 	// over reports that there have been enough crashes, so the script may end early.
 	over func() bool
 	// total counts the crashes of all scripts.
@@ -101,10 +103,22 @@ func (c *crasher) run(n int) {
 		if c.footers() {
 			c.background(r)
 		}
+		if c.plan.paged {
+			c.page(r)
+		}
 		c.clearFault()
 		c.tap("nothing")
 	}
 	must(c.t, c.store.Close())
+}
+
+// page does the pager's work, and sometimes leaves the changes to evicted leaves uncounted.
+func (c *crasher) page(r *rand.Rand) {
+	c.store.pager.trim()
+	if r.IntN(3) == 0 {
+		c.step("count")
+		c.wantExplained(c.store.pager.countAll())
+	}
 }
 
 // background does the background work: it writes footers, and prepares and zero-fills the next log
@@ -142,6 +156,9 @@ func (c *crasher) config() Config {
 	}
 	if c.footers() {
 		cfg.footerFrom = 1
+	}
+	if c.plan.paged {
+		cfg.IndexCache = 1
 	}
 	return cfg
 }
@@ -298,6 +315,7 @@ func (c *crasher) checkpoint(g *Segment, n int) {
 func (c *crasher) meanwhile(g *Segment, n int) {
 	c.write(8, g, n)
 	c.floor(g, n)
+	c.store.pager.trim()
 }
 
 // restartFrom continues the script on a disk that a power cut has left, like a restarted daemon. A

@@ -15,7 +15,7 @@ import (
 
 var (
 	crashSeed    = flag.Uint64("crash.seed", 0, "run only this seed of the crash tests")
-	crashFirst   = flag.Uint64("crash.first", 0, "TestCrashRandom and TestCrashEncrypted run from this seed on; 0: from a random one in a long run")
+	crashFirst   = flag.Uint64("crash.first", 0, "TestCrashRandom, TestCrashEncrypted and TestCrashPaged run from this seed on; 0: from a random one in a long run")
 	crashCount   = flag.Int64("crash.n", 0, "crashes of TestCrashRandom; 0: as many as -crash.time allows")
 	crashTime    = flag.Duration("crash.time", 2*time.Second, "how long each of the crash tests goes on")
 	crashSubsets = flag.Int("crash.subsets", 1000, "cuts tried at each change of the disk by TestCrashEverySubset")
@@ -55,6 +55,13 @@ func firstSeed() uint64 {
 func TestCrashEncrypted(t *testing.T) {
 	plan := fleeting
 	plan.encrypted = true
+	crashScripts(t, firstSeed(), *crashCount, plan)
+}
+
+// TestCrashPaged is TestCrashRandom with an index that does not fit in memory.
+func TestCrashPaged(t *testing.T) {
+	plan := fleeting
+	plan.paged = true
 	crashScripts(t, firstSeed(), *crashCount, plan)
 }
 

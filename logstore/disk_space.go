@@ -118,7 +118,8 @@ func (s *Space) levelOf(was SpaceLevel, file block.ByteCount, limits spaceLimits
 }
 
 // applyIndexLimit raises s.Level if the block indexes are closer to their memory limit than the
-// disk is to being full. Overwrites take no more index memory, and trims release it.
+// disk is to being full. The pager keeps them below every level, unless the part that it cannot
+// evict is too large.
 func (s *Space) applyIndexLimit(was SpaceLevel, index, limit block.ByteCount, limits spaceLimits) {
 	s.IndexLimit = limit
 	for l := SpaceFull; limit > 0 && l > s.Level; l-- {
@@ -208,7 +209,8 @@ func (s *Store) Space() Space {
 // ones that reads cannot see. No index points to any other block, so a file with a count of zero is
 // needed only by reads in progress.
 //
-// Invariant: logFile.live is the number of references that all indexes hold to the file's blocks. A
+// Invariant: logFile.live is the number of references that all indexes hold to the file's blocks,
+// or more until the pager has reloaded the evicted leaves that have changed. A
 // visible version counts once, although both its record and its block's version list have its
 // location. Counts change under the lock of the index that holds the references.
 type liveCounts struct {
@@ -216,6 +218,8 @@ type liveCounts struct {
 	total atomic.Int64 // live blocks in all files
 	// memory is the total size of the indexes in bytes, as each reported it at its last change.
 	memory atomic.Int64
+	// cached and unsaved are the parts of memory that eviction and a checkpoint would free.
+	cached, unsaved atomic.Int64
 }
 
 // indexAccounts updates the per-file counts of live blocks for one segment's index, whose lock
@@ -223,7 +227,8 @@ type liveCounts struct {
 type indexAccounts struct {
 	counts *liveCounts
 	last   *logFile
-	memory block.ByteCount // the index's share of liveCounts.memory
+	// These are the index's shares of the fields of liveCounts.
+	memory, cached, unsaved block.ByteCount
 }
 
 // Add counts n blocks at l, or subtracts them if n is negative. If the file does not exist, it
@@ -246,25 +251,44 @@ func (a *indexAccounts) Add(l format.Location, n int) bool {
 }
 
 func (a *indexAccounts) Weigh(now block.ByteCount) {
-	if now != a.memory && a.counts != nil {
-		a.counts.memory.Add(int64(now) - int64(a.memory))
-		a.memory = now
+	if a.counts != nil {
+		setShare(&a.counts.memory, &a.memory, now)
+	}
+}
+
+func (a *indexAccounts) weighLeaves(cached, unsaved block.ByteCount) {
+	if a.counts != nil {
+		setShare(&a.counts.cached, &a.cached, cached)
+		setShare(&a.counts.unsaved, &a.unsaved, unsaved)
+	}
+}
+
+// setShare changes one share of a total.
+func setShare(total *atomic.Int64, share *block.ByteCount, now block.ByteCount) {
+	if now != *share {
+		total.Add(int64(now) - int64(*share))
+		*share = now
 	}
 }
 
 // recount recomputes each log file's count of live blocks from the indexes, which must not be in
-// use. It returns the missing files that the indexes still point into.
-func (o opener) recount() (gone map[format.FileSeq]bool) {
+// use. It returns the missing files that the indexes still point into. freed is the set of files
+// that were freed since the checkpoint; a leaf that cannot be read still counts its blocks in them.
+func (o opener) recount(freed map[format.FileSeq]bool) (gone map[format.FileSeq]bool) {
 	gone = make(map[format.FileSeq]bool)
 	for _, f := range o.store.files.Load().all {
 		f.live.Store(0)
 	}
-	o.store.liveCounts.total.Store(0)
+	c := &o.store.liveCounts
+	for _, n := range []*atomic.Int64{&c.total, &c.memory, &c.cached, &c.unsaved} {
+		n.Store(0)
+	}
 	for _, g := range o.store.mu.segments {
 		a := &g.mu.accounts
-		a.last = nil
-		g.mu.index.References(func(l format.Location, n int) {
-			if !a.Add(l, n) {
+		*a = indexAccounts{counts: c}
+		g.weighLocked()
+		g.mu.index.Counts(func(l format.Location, n int) {
+			if !a.Add(l, n) && (g.mu.index.Settled.Exact() || !freed[l.File]) {
 				gone[l.File] = true
 			}
 		})

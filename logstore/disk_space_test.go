@@ -7,6 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
 	"github.com/sextantdisk/sextant/logstore/format"
+	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
 // A store's level depends only on its live bytes, with some hysteresis on the way down.
@@ -130,12 +131,15 @@ func checkLedger(t testing.TB, s *Store) {
 	t.Helper()
 	want, total := map[format.FileSeq]int64{}, int64(0)
 	for _, g := range s.Segments() {
-		g.mu.RLock()
-		g.mu.index.References(func(l format.Location, n int) {
-			want[l.File] += int64(n)
-			total += int64(n)
-		})
-		g.mu.RUnlock()
+		must(t, g.withLeaves(0, allBlocks, mayWait, func() error {
+			g.mu.index.References(func(l format.Location, n int) {
+				if l.File != blockmap.LostFile {
+					want[l.File] += int64(n)
+					total += int64(n)
+				}
+			})
+			return nil
+		}))
 	}
 	for _, f := range s.files.Load().all {
 		if got := f.live.Load(); got != want[f.header.Seq] {
@@ -221,14 +225,14 @@ func repairOne(t testing.TB, fs vfstest.Disk, g *Segment) {
 	t.Helper()
 	r := ReadResult{Buf: make([]byte, block.Size)}
 	for b := block.Index(0); ; b++ {
-		f := g.newestVersion(b)
+		f := g.mustNewest(b)
 		if f.At.Flags != format.LocData {
 			continue
 		}
 		must(t, g.ReadAt(g.SCL(), b, 1, &r))
 		flipBit(t, fs, format.LogName(f.At.File), format.PageNo(f.At.Page).Bytes())
 		must(t, g.Mend(b, r.Data(), block.CipherMeta{}))
-		if g.newestVersion(b).At == f.At {
+		if g.mustNewest(b).At == f.At {
 			t.Fatalf("block %d lies where it lay", b)
 		}
 		return

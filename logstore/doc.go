@@ -69,6 +69,8 @@
 //     where. A replay skips the records that the segment already has.
 //   - Footers and checkpoints are never required. The batches hold the same information, even after
 //     log files have been cleaned, as long as no batch is damaged.
+//   - An index leaf is evicted only if the current checkpoint and its journal hold all its changes.
+//     Leaves are read from the disk without a segment's lock, and appends never wait for them.
 //   - No change at or below its segment's floor is logged.
 //   - A segment that copies index leaves from peers (rule R21) cannot be read until all have
 //     arrived. Its SCL then advances in one step.
@@ -80,10 +82,11 @@
 //     if the log has lost a part, and nothing after that part proves that it held no higher record
 //     or promise.
 //
-// Each store runs six goroutines from Open to Close. The syncMarker writes a SYNCMARK when the log
+// Each store runs seven goroutines from Open to Close. The syncMarker writes a SYNCMARK when the log
 // goes idle. The zeroer zero-fills ahead of the head. The checkpointer writes checkpoints, and the
 // footerWriter writes footers. The cleaner owns the cold log and reclaims space. The warmer loads
-// new records into the page cache, for segments that are being read.
+// new records into the page cache, for segments that are being read. The pager evicts and reloads
+// index leaves.
 //
 // The cleaner uses up to three more goroutines for reads, which end with the file that it is
 // emptying. Close starts one that waits for all the others. If the disk hangs for longer than

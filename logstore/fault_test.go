@@ -275,7 +275,7 @@ func TestRelocIsCompareAndSet(t *testing.T) {
 	g := create(t, s, 1)
 	old := write(lsn(1, 1), 0, 5, 1)
 	put(t, g, old)
-	source := g.newestVersion(5).At
+	source := g.mustNewest(5).At
 	must(t, g.SetFloor(lsn(1, 1)))
 	put(t, g, write(lsn(1, 2), lsn(1, 1), 5, 1))
 	must(t, g.SetFloor(lsn(1, 2)))

@@ -18,6 +18,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
 	"github.com/sextantdisk/sextant/logstore/format"
+	"github.com/sextantdisk/sextant/logstore/index"
 )
 
 func TestMain(m *testing.M) {
@@ -231,6 +232,15 @@ func chainOf(t testing.TB, g *Segment, n int) {
 		l := max(prev+1, lsn(1, 1))
 		put(t, g, write(l, prev, block.Index(l.Seq()), 1))
 	}
+}
+
+// mustNewest is newestVersion for a block whose leaf can be read.
+func (g *Segment) mustNewest(b block.Index) index.Found {
+	f, err := g.newestVersion(b)
+	if err != nil {
+		panic(err)
+	}
+	return f
 }
 
 func (a *allocator) spares() int {

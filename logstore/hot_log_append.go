@@ -365,6 +365,7 @@ func (w *hotLog) rollOver(class writerClass) error {
 	w.store.zeroer.setHead(hd.file)
 	w.store.setApplied(&w.store.mu.applied.Hot, &w.head, w.nextBatch-1)
 	w.store.ckpt.wake.notify()
+	w.store.pager.wake.notify() // the rest of the index has grown, which leaves less memory for leaves
 	w.store.cleaner.refresh()
 	return w.store.seal(&old)
 }

@@ -243,14 +243,14 @@ func (g *Segment) ReadSettled(first block.Index, n block.Count, dst *ReadResult)
 			"cannot read %d blocks from block %d into %d bytes: the range must fit the buffer and one index leaf", n, first, len(dst.Buf))
 	}
 	files := g.store.files.Load()
-	g.mu.RLock()
-	x := &g.mu.index
-	cut = x.Chain.Floor()
-	maxLSN = x.SettledUpTo(int(first / leafBlocks))
-	if err = g.canServeLeavesLocked(); err == nil {
-		err = g.planReadLocked(files, cut, first, n, dst)
-	}
-	g.mu.RUnlock()
+	err = g.withLeaves(first, n, mayWait, func() error {
+		x := &g.mu.index
+		cut, maxLSN = x.Chain.Floor(), x.SettledUpTo(int(first/leafBlocks))
+		if err := g.canServeLeavesLocked(); err != nil {
+			return err
+		}
+		return g.planReadLocked(files, cut, first, n, dst)
+	})
 	if err != nil {
 		return 0, 0, dst.end(err)
 	}

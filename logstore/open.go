@@ -21,7 +21,8 @@ import (
 // Open loads the newest intact checkpoint, and replays the batch headers after its position.
 // Without a checkpoint it replays the whole log. Damage is reported by Damage and in each segment's
 // State. A torn tail is not damage, because a batch that was being written when the power failed
-// had not been acknowledged.
+// had not been acknowledged. If cfg limits the memory of the index, Open reads only the index
+// leaves that the replay changes.
 func Open(fsys vfs.FS, dir string, disk block.DiskID, cfg Config) (*Store, error) {
 	if cfg.FileSize == 0 && fileSizeFor(cfg.Capacity) < smallFile {
 		cfg.FileSize = max(fileSizeFor(cfg.Capacity), min(longestFile(fsys, dir), smallFile))
@@ -85,6 +86,7 @@ func newStore(fsys vfs.FS, dir string, disk block.DiskID, cfg Config, lock inter
 	s.footerWriter = footerWriter{store: s, wake: newSignal()}
 	s.warmer = warmer{store: s, wake: newSignal()}
 	s.ckpt = checkpointer{store: s, wake: newSignal(), urgent: newSignal(), onDurable: s.cleaner.wake.notify}
+	s.pager.init(s)
 	s.mu.segments = make(map[block.SegmentID]*Segment)
 	s.mu.byIndex = make(map[format.SegIndex]*Segment)
 	s.mu.making = make(map[block.SegmentID]bool)
@@ -108,7 +110,10 @@ func (o opener) recover() error {
 		return err
 	}
 	r.install()
-	gone := o.recount()
+	if err := o.store.pager.countAll(); err != nil {
+		return err
+	}
+	gone := o.recount(r.freed.files)
 	r.reportMissing(gone)
 	o.noteLost(gone)
 	o.store.allocator.refreshLimit()
@@ -390,7 +395,7 @@ func (s *Store) start() {
 	}
 	tasks := []func(<-chan struct{}){s.syncMarker.run}
 	if !s.cfg.manual {
-		tasks = append(tasks, s.zeroer.run, s.cleaner.run, s.ckpt.run, s.footerWriter.run, s.warmer.run)
+		tasks = append(tasks, s.zeroer.run, s.cleaner.run, s.ckpt.run, s.footerWriter.run, s.warmer.run, s.pager.run)
 	}
 	for _, run := range tasks {
 		s.tasks.Go(func() { run(s.stop) })

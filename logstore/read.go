@@ -1,6 +1,8 @@
 package logstore
 
 import (
+	"errors"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/internal/vfs"
@@ -52,6 +54,7 @@ type ReadResult struct {
 	// The state of a read in progress.
 	seg          *Segment
 	first        block.Index
+	deferred     deferredLookup
 	plan         []piece // in block order
 	batchHeaders []piece // the batch headers with the blocks' cipher metadata
 	todo         []piece // the pieces that were not cached, in log order
@@ -63,6 +66,17 @@ type ReadResult struct {
 	joined  bool // batchHeaders has one entry, which includes the blocks that follow it
 	frame   format.Frame
 }
+
+// deferredLookup is the rest of a read's arguments, while it waits for an index leaf. n is 0
+// otherwise.
+type deferredLookup struct {
+	at block.LSN
+	n  block.Count
+}
+
+// NeedsIndex reports whether Finish must read a part of the index before it can read any block. It
+// then waits for the disk twice, and Prefetch cannot help.
+func (r *ReadResult) NeedsIndex() bool { return r.deferred.n > 0 }
 
 // Data returns the part of Buf that was filled.
 func (r *ReadResult) Data() []byte { return r.Buf[:len(r.Sums)*block.Size] }
@@ -82,6 +96,9 @@ type State struct {
 	Damaged bool
 	// BadBlocks counts the blocks that were found damaged. Bad lists those that still are.
 	BadBlocks int
+	// UnreadableBlocks counts the blocks of index leaves that cannot be read, and are yet to be rebuilt.
+	// Bad does not list them.
+	UnreadableBlocks int
 	// Hydrating is set while index leaves are being copied from peers. The segment cannot be read
 	// then.
 	Hydrating bool
@@ -128,18 +145,21 @@ func (g *Segment) TryReadAt(at block.LSN, first block.Index, n block.Count, dst 
 	if len(dst.Buf) < int(n)*block.Size {
 		return false, block.Errorf(block.Invalid, "buffer of %d bytes is too small for %d blocks", len(dst.Buf), n)
 	}
-	if err := g.planRead(at, first, n, dst); err != nil {
+	switch err := g.planRead(at, first, n, cachedOnly, dst); {
+	case err == nil:
+		return dst.tryCache()
+	case errors.Is(err, errNotCached):
+		dst.deferred = deferredLookup{at, n}
+		return false, nil
+	default:
 		return false, dst.end(err)
 	}
-	return dst.tryCache()
 }
 
 // planRead looks up the blocks to read, and takes references to their files.
-func (g *Segment) planRead(at block.LSN, first block.Index, n block.Count, dst *ReadResult) error {
+func (g *Segment) planRead(at block.LSN, first block.Index, n block.Count, how leafRead, dst *ReadResult) error {
 	files := g.store.files.Load()
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return g.planReadLocked(files, at, first, n, dst)
+	return g.withLeaves(first, n, how, func() error { return g.planReadLocked(files, at, first, n, dst) })
 }
 
 func (g *Segment) planReadLocked(files *fileTable, at block.LSN, first block.Index, n block.Count, dst *ReadResult) (err error) {
@@ -171,6 +191,10 @@ func (g *Segment) resolveLocked(files *fileTable, at block.LSN, first block.Inde
 		if file == nil { // created after files was loaded
 			files = g.store.files.Load()
 			file = files.find(f.At.File)
+		}
+		if f.At.File == blockmap.LostFile {
+			err = block.Errorf(block.Corrupt, "the index entry of block %d is lost; read another copy", b)
+			return false
 		}
 		if file == nil {
 			err = block.Wrap(block.Corrupt, Damage{Kind: DamageFile, File: format.LogName(f.At.File)}, "block %d is lost; read another copy", b)
@@ -281,28 +305,37 @@ func (g *Segment) recheckBlock(f *logFile, at format.Location, b block.Index, wa
 }
 
 // Map appends to runs the runs of blocks that ReadAt would return, without reading any data. Error
-// kinds: any from ReadAt, except Corrupt.
+// kinds: any from ReadAt.
 func (g *Segment) Map(at block.LSN, first block.Index, n block.Count, runs []Run) ([]Run, error) {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	if err := g.readableLocked(at, first, n); err != nil {
-		return runs, err
-	}
-	var got []Run
 	x := &g.mu.index
-	warm := x.Recent.Warm(at, first, n)
-	for n > 0 {
-		k := min(n, block.Count(leafBlocks-first%leafBlocks))
-		if kind, ok := x.Settled.Uniform(first); ok && !warm[first/leafBlocks] {
-			addRun(&got, format.Unpacked(blockmap.Of(kind)).Kind(), k)
-		} else {
-			x.Resolve(at, first, k, func(_ block.Index, f index.Found) bool {
-				addRun(&got, f.At.Kind(), 1)
-				return true
-			})
+	var got []Run
+	var warm map[block.Index]bool // stays a superset if the floor rises while a leaf is loaded
+	inMemory := func() error {    // maps up to the next evicted leaf
+		if err := g.readableLocked(at, first, n); err != nil {
+			return err
 		}
-		first += block.Index(k)
-		n -= k
+		if warm == nil {
+			warm = x.Recent.Warm(at, first, n)
+		}
+		for n > 0 && !x.Settled.Evicted(first) {
+			k := min(n, block.Count(leafBlocks-first%leafBlocks))
+			if kind, ok := x.Settled.Uniform(first); ok && !warm[first/leafBlocks] {
+				addRun(&got, format.Unpacked(blockmap.Of(kind)).Kind(), k)
+			} else {
+				x.Resolve(at, first, k, func(_ block.Index, f index.Found) bool {
+					addRun(&got, f.At.Kind(), 1)
+					return true
+				})
+			}
+			first += block.Index(k)
+			n -= k
+		}
+		return nil
+	}
+	for more := true; more; more = n > 0 {
+		if err := g.withLeaves(first, 1, mayWait, inMemory); err != nil {
+			return runs, err
+		}
 	}
 	return append(runs, got...), nil
 }

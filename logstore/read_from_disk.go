@@ -23,7 +23,7 @@ const (
 
 func (r *ReadResult) reset(g *Segment, first block.Index) {
 	r.Runs, r.Sums, r.Seals, r.plan, r.batchHeaders, r.todo = r.Runs[:0], r.Sums[:0], r.Seals[:0], r.plan[:0], r.batchHeaders[:0], r.todo[:0]
-	r.seg, r.first, r.joined = g, first, false
+	r.seg, r.first, r.joined, r.deferred = g, first, false, deferredLookup{}
 }
 
 // at returns the buffer that p is read into.
@@ -68,8 +68,12 @@ func (r *ReadResult) Prefetch() {
 }
 
 // Finish reads from the disk what TryReadAt did not find in the page cache. Error kinds: Corrupt,
-// Unavailable.
+// Unavailable; if NeedsIndex is true, any from ReadAt.
 func (r *ReadResult) Finish() error {
+	if d := r.deferred; r.NeedsIndex() {
+		r.deferred = deferredLookup{}
+		return r.complete(r.seg.planRead(d.at, r.first, d.n, mayWait, r))
+	}
 	err := r.fetch()
 	switch {
 	case err == nil:

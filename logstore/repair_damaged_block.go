@@ -7,6 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/logstore/chain"
 	"github.com/sextantdisk/sextant/logstore/format"
 	"github.com/sextantdisk/sextant/logstore/index"
+	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
 // A Repair replaces a locally damaged version of a block with the same version from another copy
@@ -19,20 +20,26 @@ type Repair struct {
 }
 
 // BeginRepair prepares to repair the newest version of block b. It has no effect and holds
-// no resources. Error kinds: NotFound (the block holds no data), Invalid, Unavailable.
+// no resources. Error kinds: NotFound (the block holds no data, or needs Refill), Invalid, Corrupt,
+// Unavailable.
 func (g *Segment) BeginRepair(b block.Index) (*Repair, error) {
 	if uint64(b) >= format.MaxBlocks {
 		return nil, block.Errorf(block.Invalid, "block %d is beyond the largest protection group", b)
 	}
-	g.mu.RLock()
-	c := &g.mu.index.Chain
-	v, floor := g.versionLocked(c.SCL(), b), c.Floor()
-	g.mu.RUnlock()
-	if !v.At.HasData() {
+	var v version
+	var floor block.LSN
+	err := g.withLeaves(b, 1, mayWait, func() error {
+		c := &g.mu.index.Chain
+		v, floor = g.versionLocked(c.SCL(), b), c.Floor()
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !v.At.HasData() || v.At.File == blockmap.LostFile {
 		return nil, block.Errorf(block.NotFound, "block %d of segment %v holds no data", b, g.id)
 	}
-	v, err := g.readVersionLSN(v)
-	if err != nil {
+	if v, err = g.readVersionLSN(v); err != nil {
 		return nil, err
 	}
 	r := &Repair{seg: g, block: b, v: v, span: chain.RecordSpan(v.lsn)}
@@ -56,7 +63,11 @@ func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
 	if len(payload) != block.Size {
 		return block.Errorf(block.Invalid, "cannot repair block %d: the replacement has %d bytes, which is not one block", b, len(payload))
 	}
-	if g.newestVersion(b) != f {
+	now, err := g.newestVersion(b)
+	if err != nil {
+		return err
+	}
+	if now != f {
 		return block.Errorf(block.NotFound, "block %d of segment %v has changed since its repair began", b, g.id)
 	}
 	if encrypted := f.At.Flags == format.LocEncrypted; encrypted == meta.IsZero() {
@@ -80,13 +91,14 @@ func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
 // LSN at. Error kinds: NotFound (the newest local version cannot be proved to be the version that
 // was current at that LSN), and any from BeginRepair and Finish.
 func (g *Segment) RepairAt(at block.LSN, b block.Index, payload []byte, meta block.CipherMeta) error {
-	g.mu.RLock()
-	m, err := g.matchLocked(b, chain.CommittedSpan(at))
+	var m chain.Match
 	var v version
-	if err == nil {
-		v = g.versionLocked(m.At, b)
-	}
-	g.mu.RUnlock()
+	err := g.withLeaves(b, 1, mayWait, func() (err error) {
+		if m, err = g.matchLocked(b, chain.CommittedSpan(at)); err == nil {
+			v = g.versionLocked(m.At, b)
+		}
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -121,13 +133,12 @@ func (g *Segment) Verify(b block.Index) error {
 	dst := ReadResult{Buf: buf.Bytes()}
 	dst.reset(g, b)
 	files := g.store.files.Load()
-	g.mu.RLock()
-	err := g.checkRangeLocked(b, 1)
-	if err == nil {
-		err = g.resolveLocked(files, g.mu.index.Chain.SCL(), b, 1, &dst)
-	}
-	g.mu.RUnlock()
-	return dst.complete(err)
+	return dst.complete(g.withLeaves(b, 1, mayWait, func() error {
+		if err := g.checkRangeLocked(b, 1); err != nil {
+			return err
+		}
+		return g.resolveLocked(files, g.mu.index.Chain.SCL(), b, 1, &dst)
+	}))
 }
 
 // isIntact reports whether the block f on disk matches its checksum and has the cipher metadata
@@ -149,10 +160,13 @@ func (g *Segment) isIntact(f index.Found, meta block.CipherMeta) bool {
 	return ok && err == nil && is[0] == meta
 }
 
-func (g *Segment) newestVersion(b block.Index) index.Found {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return g.mu.index.Newest(b)
+// newestVersion looks up block b as of the SCL. Error kinds: any from withLeaves.
+func (g *Segment) newestVersion(b block.Index) (f index.Found, err error) {
+	err = g.withLeaves(b, 1, mayWait, func() error {
+		f = g.mu.index.Newest(b)
+		return nil
+	})
+	return f, err
 }
 
 // Versions of a block are identified by LSN, never by checksum (rule L8). The index has LSNs only
@@ -265,13 +279,14 @@ func (g *Segment) ReadVersion(b block.Index, s chain.Span, dst *ReadResult) erro
 	}
 	files := g.store.files.Load()
 	var v version
-	g.mu.RLock()
-	m, err := g.matchLocked(b, s)
-	if err == nil {
+	var m chain.Match
+	err := g.withLeaves(b, 1, mayWait, func() (err error) {
+		if m, err = g.matchLocked(b, s); err != nil {
+			return err
+		}
 		v = g.versionLocked(m.At, b)
-		err = g.resolveLocked(files, m.At, b, 1, dst)
-	}
-	g.mu.RUnlock()
+		return g.resolveLocked(files, m.At, b, 1, dst)
+	})
 	if err == nil {
 		err = g.confirmVersion(m, b, v)
 	}

@@ -42,7 +42,7 @@ func newReplica(t *testing.T, floor block.LSN, recs ...Record) replica {
 // damage flips a bit in the page that is offset pages from the newest version of block 0.
 func (r replica) damage(t *testing.T, offset int) {
 	t.Helper()
-	at := r.Segment.newestVersion(0).At
+	at := r.Segment.mustNewest(0).At
 	flipBit(t, r.disk, format.LogName(at.File), format.PageNo(int(at.Page)+offset).Bytes()+70)
 }
 
@@ -131,7 +131,7 @@ func TestL8UnknownLSNIsNotTheFloor(t *testing.T) {
 			must(t, r.beginRepair(t).Finish(v14.Payload, block.CipherMeta{}))
 		},
 		"labeled with the floor by an older build": func(r replica) {
-			d := format.Descriptor{Seg: r.idx, Type: format.TypeReloc, LSN: v1.LSN, Prev: v1.LSN, Count: 1, Source: r.Segment.newestVersion(0).At}
+			d := format.Descriptor{Seg: r.idx, Type: format.TypeReloc, LSN: v1.LSN, Prev: v1.LSN, Count: 1, Source: r.Segment.mustNewest(0).At}
 			must(t, r.store.logInternal(r.Segment, &internalRecord{d: d, sums: v14.Sums, cipherMeta: []block.CipherMeta{{}}, payload: v14.Payload}))
 		},
 	} {
@@ -149,8 +149,9 @@ func TestL8UnknownLSNIsNotTheFloor(t *testing.T) {
 
 func TestL8SalvageLabelsWithTheHighestPossibleLSN(t *testing.T) {
 	r := hydratingReplica(t, superblock(lsn(1, 14), lsn(1, 1)))
-	f := r.store.files.Load().find(r.Segment.newestVersion(0).At.File)
-	moves := r.Segment.salvageMoves(nil, f, []ckpt.Gap{{To: f.header.Pages}})
+	f := r.store.files.Load().find(r.Segment.mustNewest(0).At.File)
+	moves, err := r.Segment.salvageMoves(nil, f, []ckpt.Gap{{To: f.header.Pages}})
+	must(t, err)
 	if len(moves) != 1 || moves[0].d.LSN != lsn(1, 15) {
 		t.Errorf("moves %+v", moves)
 	}

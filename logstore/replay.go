@@ -7,6 +7,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/logstore/ckpt"
 	"github.com/sextantdisk/sextant/logstore/format"
+	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
 
 // replay is the visitor that recovers a store's indexes, either from the whole log or from a
@@ -73,7 +74,7 @@ func (r *replay) adopt(b *restored, parts []foundFile, at ckpt.Position) ([]foun
 func (r *replay) reportMissing(gone map[format.FileSeq]bool) {
 	hot, cold := r.from.Hot.File, r.from.Cold.File
 	for _, f := range slices.Sorted(maps.Keys(gone)) {
-		if f < max(hot, cold) && f != hot && f != cold {
+		if f < max(hot, cold) && f != hot && f != cold && f != blockmap.LostFile {
 			r.store.reportDamage(Damage{Kind: DamageFile, File: format.LogName(f)})
 		}
 	}

@@ -434,7 +434,7 @@ func (g *Segment) fetchRecord(r *recordRef, p []byte) error {
 }
 
 // refreshCipherMeta gives an encrypted record the current cipher metadata of its blocks, which a
-// repair may have changed (rule E6). It returns only transient errors.
+// repair may have changed (rule E6). Error kinds: any from movedLocation.
 func (g *Segment) refreshCipherMeta(r *recordRef, rec *Record) error {
 	for i := range r.cipherMeta {
 		now, file, err := g.movedLocation(r, i)
@@ -460,13 +460,19 @@ func (g *Segment) refreshCipherMeta(r *recordRef, rec *Record) error {
 
 // movedLocation returns the current location of block i of record r, if the block has been moved or
 // repaired. Otherwise the returned file is nil. A later version of the block is never returned,
-// even if it has the same checksum (rule L8). movedLocation returns only transient errors.
+// even if it has the same checksum (rule L8). Error kinds: Unavailable, and any from readLeaf.
 func (g *Segment) movedLocation(r *recordRef, i int) (format.Location, *logFile, error) {
 	b := block.Index(r.d.Block) + block.Index(i)
-	g.mu.RLock()
-	m, err := g.matchLocked(b, chain.CommittedSpan(r.d.LSN))
-	v := g.versionLocked(r.d.LSN, b)
-	g.mu.RUnlock()
+	var m chain.Match
+	var v version
+	var err error
+	if err := g.withLeaves(b, 1, mayWait, func() error {
+		m, err = g.matchLocked(b, chain.CommittedSpan(r.d.LSN))
+		v = g.versionLocked(r.d.LSN, b)
+		return nil
+	}); err != nil {
+		return v.At, nil, err
+	}
 	if v.Sum != r.sums[i] || v.At == r.d.At(r.file.header.Seq, r.payload).Plus(i) {
 		return v.At, nil, nil
 	}

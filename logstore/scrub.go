@@ -2,25 +2,37 @@ package logstore
 
 import (
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
+	"github.com/sextantdisk/sextant/logstore/ckpt"
 	"github.com/sextantdisk/sextant/logstore/format"
 )
 
-// ScrubAt is the position of a scrub, as a file number and a page. The zero value is the start of
-// the log.
+// ScrubAt is the position of a scrub: a log file and a page, and a segment and a leaf of its index.
+// The zero value is the start.
 type ScrubAt struct {
 	File uint32 `json:"file"`
 	Page uint32 `json:"page"`
+	// Segment is the segment's number in the store, or allSegments when the last one is done.
+	Segment uint32 `json:"segment,omitempty"`
+	Leaf    uint32 `json:"leaf,omitempty"`
 }
+
+const (
+	allSegments = math.MaxUint32
+	// leafShare is how many times faster a scrub reads the log than the index. The log is about 340
+	// times as large, so the index is normally done first.
+	leafShare = 64
+)
 
 // Scrubbed is the result of one step of a scrub.
 type Scrubbed struct {
 	Next  ScrubAt
-	Bytes block.ByteCount // bytes read
-	// Found is the number of damaged batch headers and damaged live blocks that were found.
+	Bytes block.ByteCount // bytes of the log that were read
+	// Found is the number of damaged batch headers, live blocks and index leaves that were found.
 	// Segment.Bad then lists the blocks.
 	Found int
 	// Done is set when nothing is left to scrub up to the last file.
@@ -47,9 +59,63 @@ func (s *Store) ScrubLeft(at ScrubAt, last uint32) (n block.ByteCount) {
 
 // Scrub reads the log from at on, bypassing the page cache, and verifies every checksum (rule S1).
 // It stops at the end of a file, or after about limit bytes. Damage to live data is recorded as a
-// read would record it, and damage to dead data is ignored. The caller must pace the calls. Error
-// kinds: Closed, Unavailable (out of descriptors or memory; retry the same step).
+// read would record it, and damage to dead data is ignored. Each call also verifies some of the
+// checkpoint's index leaves. The caller must pace the calls. Error kinds: Closed, Unavailable (out
+// of descriptors or memory; retry the same step).
 func (s *Store) Scrub(at ScrubAt, last uint32, limit block.ByteCount) (Scrubbed, error) {
+	out, err := s.scrubLog(at, last, limit)
+	if err != nil {
+		return Scrubbed{}, err
+	}
+	if !out.Done {
+		limit /= leafShare
+	}
+	out.Next.Segment, out.Next.Leaf = at.Segment, at.Leaf
+	if err := s.scrubLeaves(&out, max(1, int(limit/ckpt.LeafSize))); err != nil {
+		return Scrubbed{}, err
+	}
+	out.Done = out.Done && out.Next.Segment == allSegments
+	return out, nil
+}
+
+// scrubLeaves verifies the next n saved leaves, and advances out.Next. It returns only transient
+// errors.
+func (s *Store) scrubLeaves(out *Scrubbed, n int) error {
+	at := &out.Next
+	if at.Segment == allSegments {
+		return nil
+	}
+	for _, g := range s.Segments() {
+		if uint32(g.idx) < at.Segment {
+			continue
+		}
+		if uint32(g.idx) > at.Segment {
+			at.Segment, at.Leaf = uint32(g.idx), 0
+		}
+		g.mu.RLock()
+		leaves := g.mu.index.Settled.SavedFrom(int(at.Leaf), n)
+		g.mu.RUnlock()
+		for _, l := range leaves {
+			buf, err := s.pager.parts.read(l.At, fromDisk)
+			switch {
+			case err == nil:
+				buf.release()
+			case isTransient(err):
+				return err
+			case g.noteUnreadable(l, err):
+				out.Found++
+			}
+			at.Leaf = uint32(l.No + 1)
+		}
+		if n -= len(leaves); n == 0 {
+			return nil
+		}
+	}
+	at.Segment, at.Leaf = allSegments, 0
+	return nil
+}
+
+func (s *Store) scrubLog(at ScrubAt, last uint32, limit block.ByteCount) (Scrubbed, error) {
 	files := s.files.Load().all
 	i, _ := slices.BinarySearchFunc(files, at.File, func(f *logFile, seq uint32) int { return int(f.header.Seq) - int(seq) })
 	if i == len(files) || uint32(files[i].header.Seq) > last {
@@ -68,7 +134,7 @@ func (s *Store) Scrub(at ScrubAt, last uint32, limit block.ByteCount) (Scrubbed,
 		return Scrubbed{}, err
 	}
 	seq := uint32(f.header.Seq)
-	out := Scrubbed{Next: ScrubAt{seq, uint32(t.at)}, Bytes: (t.at - format.PageNo(from)).Bytes(), Found: t.found}
+	out := Scrubbed{Next: ScrubAt{File: seq, Page: uint32(t.at)}, Bytes: (t.at - format.PageNo(from)).Bytes(), Found: t.found}
 	if t.at >= t.end {
 		out.Next = ScrubAt{File: seq + 1}
 		out.Done = seq >= last
@@ -179,8 +245,11 @@ func (t *scrub) checkIfLive(fr *format.Frame, page format.PageNo) error {
 		g := t.s.byIndex(d.Seg)
 		b := block.Index(d.Block) + block.Index(page-r.At)
 		at := d.At(t.f.header.Seq, r.At).Plus(int(page - r.At))
-		if g == nil || g.newestVersion(b).At != at {
+		if g == nil {
 			return nil
+		}
+		if now, err := g.newestVersion(b); err != nil || now.At != at {
+			return onlyTransient(err)
 		}
 		return t.recheck(g, at, b, r.Sums[page-r.At])
 	}

@@ -141,7 +141,7 @@ func TestS1ScrubReadsBothLogsOfAReopenedStore(t *testing.T) {
 	}
 	damaged := 0
 	for b := range block.Index(120) { // a recent block in each file
-		l := g.newestVersion(b + 1).At
+		l := g.mustNewest(b + 1).At
 		if f := s.files.Load().find(l.File); f != nil && len(g.Bad()) == 0 && b%10 == 0 {
 			flipBit(t, fs, f.name, format.PageNo(l.Page).Bytes()+99)
 			damaged++

@@ -32,7 +32,7 @@ func (d LeafDigest) add(p []byte) LeafDigest {
 
 // Digest returns the digests of n index leaves (2 MiB each) as of LSN at, starting with the leaf
 // that contains block first. It hashes block numbers and checksums, and reads no data. Error kinds:
-// any from ReadAt, except Corrupt.
+// any from ReadAt.
 func (g *Segment) Digest(at block.LSN, first block.Index, n int) ([]LeafDigest, error) {
 	return digests(first, n, func(leaf block.Index) (LeafDigest, error) { return g.leafDigest(at, leaf) })
 }
@@ -98,9 +98,15 @@ func digests(first block.Index, n int, digest func(leaf block.Index) (LeafDigest
 	return out, nil
 }
 
-func (g *Segment) leafDigest(at block.LSN, first block.Index) (LeafDigest, error) {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
+func (g *Segment) leafDigest(at block.LSN, first block.Index) (d LeafDigest, err error) {
+	err = g.withLeaves(first, leafBlocks, mayWait, func() error {
+		d, err = g.leafDigestLocked(at, first)
+		return err
+	})
+	return d, err
+}
+
+func (g *Segment) leafDigestLocked(at block.LSN, first block.Index) (LeafDigest, error) {
 	if err := g.readableLocked(at, first, leafBlocks); err != nil {
 		return 0, err
 	}

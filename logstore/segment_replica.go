@@ -52,6 +52,11 @@ type Segment struct {
 		bad map[block.Index]format.Location
 		// gone is the set of lost log files, kept as long as they hold blocks of the segment.
 		gone map[format.FileSeq]bool
+		// used has a bit for each leaf that was read since the pager last passed it. Readers set them
+		// under the shared lock.
+		used []atomic.Uint64
+		// unreadable holds the evicted leaves that could not be reloaded, by number.
+		unreadable map[int]unreadableLeaf
 	}
 }
 
@@ -133,7 +138,7 @@ func (g *Segment) State() State {
 	return State{
 		SCL: x.Chain.SCL(), Floor: x.Chain.Floor(), Head: x.Chain.Head(),
 		Promised: g.mu.promised, Config: g.mu.config,
-		Damaged: g.mu.health.declared, BadBlocks: len(g.mu.bad),
+		Damaged: g.mu.health.declared, BadBlocks: len(g.mu.bad), UnreadableBlocks: len(g.mu.unreadable) * leafBlocks,
 		Hydrating: x.Hydration.On, Readable: x.Readable(),
 		Bytes:   block.ByteCount(x.Settled.Data()+x.Recent.Data()) * block.Size,
 		Pending: x.Chain.Pending(), Annulled: x.Chain.Annulled(),
@@ -179,7 +184,7 @@ func (g *Segment) setFloorLocked(lsn block.LSN) error {
 
 // publishLocked copies the segment's LSNs and record counts to atomics, for lock-free readers.
 func (g *Segment) publishLocked() {
-	g.mu.index.Weigh()
+	g.weighLocked()
 	c := &g.mu.index.Chain
 	g.scl.Store(uint64(c.SCL()))
 	g.floor.Store(uint64(c.Floor()))
@@ -233,7 +238,11 @@ func (g *Segment) applyLocked(d *format.Descriptor, sums []block.Sum, loc format
 			_ = g.setFloorLocked(d.LSN)
 		}
 	case format.TypeReloc:
-		g.mu.index.RelocateRun(d, loc)
+		if d.Source.File == blockmap.LostFile {
+			g.mu.index.Refill(d, sums, loc)
+		} else {
+			g.mu.index.RelocateRun(d, loc)
+		}
 	case format.TypeCopy:
 		g.mu.index.CopyRun(d, sums, loc)
 	case format.TypeHydrate:

@@ -19,7 +19,7 @@ import (
 // Store is one disk's log and the segments on it. Its methods may be called from any goroutine.
 //
 // Lock order: Store.mu, Segment.mu, logFile.mu, and then spanTable.mu or warmer.mu. allocator.mu is
-// only held alone. No I/O is done under any of these locks.
+// only held alone, and pager.sweep before all others. No I/O is done under any of these locks.
 type Store struct {
 	fs        vfs.FS
 	dir       string
@@ -44,6 +44,7 @@ type Store struct {
 	ckpt         checkpointer
 	footerWriter footerWriter
 	warmer       warmer
+	pager        pager
 	stop         chan struct{}
 	tasks        sync.WaitGroup
 	stats        counters
@@ -289,6 +290,7 @@ func (s *Store) release() error {
 	for _, f := range s.files.Load().all {
 		keep(f.unpin())
 	}
+	s.pager.parts.keepOnly(nil)
 	keep(s.lock.Close())
 	return first
 }

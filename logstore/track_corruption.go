@@ -1,10 +1,10 @@
 package logstore
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -28,9 +28,10 @@ const (
 	DamageUnreadable                       // the disk cannot read a block
 	DamageCheckpoint                       // a checkpoint cannot be read; the log has the same information
 	DamageSeal                             // the header with an encrypted block's cipher metadata is lost
+	DamageLeaf                             // one index leaf of the checkpoint in use cannot be read
 )
 
-var damageNames = [...]string{"unknown", "batch", "tail", "file", "header", "payload", "orphan", "unreadable", "checkpoint", "seal"}
+var damageNames = [...]string{"unknown", "batch", "tail", "file", "header", "payload", "orphan", "unreadable", "checkpoint", "seal", "leaf"}
 
 func (k DamageKind) String() string {
 	if int(k) < len(damageNames) {
@@ -106,28 +107,42 @@ type BadBlock struct {
 	// At is an LSN at which a read returns the block's damaged version. It is the LSN that wrote that
 	// version, or a later one.
 	At block.LSN
+	// Unindexed is set if the block's index entry is lost, so that Sum is unknown. Refill repairs it.
+	Unindexed bool
 }
 
 // Bad returns the blocks that need repair, in ascending order. It omits blocks that have been
 // overwritten, trimmed or repaired since they were found.
 func (g *Segment) Bad() []BadBlock {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	bad := g.badLocked()
+	bad := g.stillBad()
 	if len(bad) == 0 {
-		g.noteLostLocked() // missing files may hold more than maxBad blocks
-		bad = g.badLocked()
+		g.noteLost() // missing files may hold more than maxBad blocks
+		bad = g.stillBad()
 	}
-	slices.SortFunc(bad, func(a, b BadBlock) int { return cmp.Compare(a.Block, b.Block) })
 	return bad
 }
 
-func (g *Segment) badLocked() (bad []BadBlock) {
-	for b, loc := range g.mu.bad {
-		if f := g.mu.index.Newest(b); f.At == loc {
-			bad = append(bad, BadBlock{b, f.Sum, g.mu.index.WrittenBy(b, loc)})
-		} else {
-			delete(g.mu.bad, b)
+// stillBad returns the blocks in g.mu.bad that are still damaged, and forgets the others. It omits
+// blocks whose leaf cannot be read for now.
+func (g *Segment) stillBad() (bad []BadBlock) {
+	g.mu.RLock()
+	noted := maps.Clone(g.mu.bad)
+	g.mu.RUnlock()
+	x := &g.mu.index
+	for _, b := range slices.Sorted(maps.Keys(noted)) {
+		loc, listed := noted[b], len(bad)
+		err := g.withLeaves(b, 1, mayWait, func() error {
+			if f := x.Newest(b); f.At == loc {
+				bad = append(bad, BadBlock{Block: b, Sum: f.Sum, At: x.WrittenBy(b, loc), Unindexed: loc.File == blockmap.LostFile})
+			}
+			return nil
+		})
+		if err == nil && len(bad) == listed {
+			g.mu.Lock()
+			if g.mu.bad[b] == loc {
+				delete(g.mu.bad, b)
+			}
+			g.mu.Unlock()
 		}
 	}
 	return bad
@@ -190,32 +205,51 @@ func (o opener) noteLost(gone map[format.FileSeq]bool) {
 		return
 	}
 	for _, g := range o.store.mu.segments {
-		g.mu.Lock()
 		g.mu.gone = gone
-		g.noteLostLocked()
-		g.mu.Unlock()
+		g.noteLost()
 	}
 }
 
-// noteLostLocked marks up to maxBad of the segment's blocks in missing log files as damaged. Once
-// all are repaired, it stops tracking those files, since no new record can point into them.
-func (g *Segment) noteLostLocked() {
-	if g.mu.gone == nil {
-		return
-	}
+// noteLost marks up to maxBad of the segment's blocks in missing log files as damaged. Once none of
+// its blocks is left in them, it stops tracking those files, since no new record can point there.
+func (g *Segment) noteLost() {
 	x := &g.mu.index
+	var gone map[format.FileSeq]bool
+	found := make(map[block.Index]format.Location)
 	note := func(b block.Index, l format.Location) {
-		if l.HasData() && g.mu.gone[l.File] && x.Newest(b).At == l {
-			g.noteBadLocked(b, l)
+		if l.HasData() && gone[l.File] && len(found) < maxBad && x.MayBeNewest(b, l) {
+			found[b] = l
 		}
 	}
-	x.Settled.Each(func(b block.Index, p blockmap.Location, _ block.Sum) { note(b, format.Unpacked(p)) })
+	settled := func() bool {
+		for f := range gone {
+			if x.HasSettledIn(f) {
+				return true
+			}
+		}
+		return false
+	}
+	g.mu.RLock()
+	if gone = g.mu.gone; gone == nil {
+		g.mu.RUnlock()
+		return
+	}
 	for _, e := range x.Chain.Path() {
 		for i := range e.Value.Data() {
 			note(e.Value.Block+block.Index(i), e.Value.Place(i))
 		}
 	}
-	if len(g.mu.bad) == 0 {
+	g.mu.RUnlock()
+	// If a leaf cannot be read, the next call tries again.
+	_ = g.eachSettled(func() bool { return len(found) < maxBad && settled() }, func(b block.Index, p blockmap.Location, _ block.Sum) {
+		note(b, format.Unpacked(p))
+	})
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for b, l := range found {
+		g.noteBadLocked(b, l)
+	}
+	if gone = g.mu.gone; len(found) == 0 && !settled() {
 		g.mu.gone = nil
 	}
 }

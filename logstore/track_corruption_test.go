@@ -33,7 +33,7 @@ func TestB3UnreadableSectorIsDamage(t *testing.T) {
 		d[0].Offset != all[1].Offset+all[1].Header+format.PageSize {
 		t.Fatalf("damage %v", d)
 	}
-	if bad := g.Bad(); len(bad) != 1 || bad[0] != (BadBlock{5, good.Sums[1], lsn(1, 1)}) {
+	if bad := g.Bad(); len(bad) != 1 || bad[0] != (BadBlock{Block: 5, Sum: good.Sums[1], At: lsn(1, 1)}) {
 		t.Fatalf("bad blocks %v", bad)
 	}
 	must(t, s.Failed())
@@ -83,7 +83,7 @@ func TestS2BadBlockOfAHydratedLeaf(t *testing.T) {
 			{Block: first + 1, Count: leafBlocks - 1, Kind: format.RunHole, Cut: cut, MaxLSN: cut},
 		}).Wait())
 	}
-	loc := g.newestVersion(0).At
+	loc := g.mustNewest(0).At
 	g.mu.Lock()
 	g.noteBadLocked(0, loc)
 	g.mu.Unlock()

@@ -35,7 +35,7 @@ type DiskHealth struct {
 	// Dead (garbage), Reserved (for cleaning), Free and Heartbeat.Live add up to the disk's capacity.
 	Dead, Reserved, Free block.ByteCount
 	Fullness             Fullness
-	IndexBlocks          int // data blocks in the in-memory index
+	IndexBlocks          int // data blocks in the index
 	IndexBytes           block.ByteCount
 	IndexLimit           block.ByteCount // limit on IndexBytes; 0 if none
 

@@ -265,26 +265,36 @@ func (src *source) receiveLeaf(first block.Index) error {
 
 // receivePart receives one part of a leaf, and enqueues it in the log.
 func (src *source) receivePart(first block.Index, sv *pendingWrite) (cut block.LSN, err error) {
-	h, meta, buf, err := src.link.Receive(wire.TypeLeaf)
+	runs, buf, err := receiveLeafPart(src.link, first)
+	sv.bufs = append(sv.bufs, buf)
+	sv.copied += bufferSize(buf)
 	if err != nil {
 		return 0, err
 	}
-	sv.bufs = append(sv.bufs, buf)
-	sv.copied += bufferSize(buf)
+	src.p.s.peerTraffic.fromPeers.Add(uint64(bufferSize(buf)))
+	sv.tickets = append(sv.tickets, src.p.h.log.EnqueueCopy(runs))
+	return runs[0].Cut, nil
+}
+
+// receiveLeafPart receives and verifies the answer to a TAKE of leafPart blocks. The runs use buf,
+// which the caller must release, also after an error, unless it is nil.
+func receiveLeafPart(link *wireclient.Conn, first block.Index) (runs []logstore.CopyRun, buf *slab.Buffer, err error) {
+	h, meta, buf, err := link.Receive(wire.TypeLeaf)
+	if err != nil {
+		return nil, nil, err
+	}
 	var m wire.Leaf
 	if err := m.Decode(meta, h.Type, h.PayloadLen); err != nil {
-		return 0, err
+		return nil, buf, err
 	}
 	if err := wire.VerifyBlocks(bufferBytes(buf), m.Sums); err != nil {
-		return 0, err
+		return nil, buf, err
 	}
 	runs, n := copyRuns(&m, first, bufferBytes(buf))
 	if n != leafPart {
-		return 0, block.Errorf(block.Invalid, "received %d blocks, expected %d", n, leafPart)
+		return nil, buf, block.Errorf(block.Invalid, "received %d blocks, expected %d", n, leafPart)
 	}
-	src.p.s.peerTraffic.fromPeers.Add(uint64(bufferSize(buf)))
-	sv.tickets = append(sv.tickets, src.p.h.log.EnqueueCopy(runs))
-	return m.Cut, nil
+	return runs, buf, nil
 }
 
 var logKinds = [...]logstore.RunKind{wire.RunHole: logstore.RunHole, wire.RunZero: logstore.RunZero, wire.RunData: logstore.RunData}

@@ -176,7 +176,7 @@ func (d *disk) stats() logstore.Stats {
 // have vanished without a trace.
 func (d *disk) lostRecords() bool {
 	return slices.ContainsFunc(d.store.Damage(), func(found logstore.Damage) bool {
-		return found.Kind != logstore.DamagePayload && found.Kind != logstore.DamageUnreadable && found.Kind != logstore.DamageHeader
+		return !slices.Contains([]logstore.DamageKind{logstore.DamagePayload, logstore.DamageUnreadable, logstore.DamageHeader, logstore.DamageLeaf}, found.Kind)
 	})
 }
 

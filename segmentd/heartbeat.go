@@ -180,9 +180,9 @@ func (s *Server) Report() Report {
 	r.Comparing = s.segments.comparing()
 	for _, h := range s.segments.all() {
 		st := h.log.State()
-		bad := 0
+		bad := st.UnreadableBlocks
 		if st.BadBlocks > 0 {
-			bad = len(h.log.Bad())
+			bad += len(h.log.Bad())
 		}
 		h.mu.Lock()
 		damaged, doubted := h.mu.core.Damaged(), h.mu.core.Meta().Doubtful

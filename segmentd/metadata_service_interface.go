@@ -73,7 +73,7 @@ type Report struct {
 	Used     block.ByteCount // space that garbage collection cannot reclaim
 	Log      block.ByteCount // log files and spares, at their full lengths
 	Space    logstore.Space
-	// IndexBlocks is the number of blocks in the in-memory index, and IndexBytes is its size.
+	// IndexBlocks is the number of blocks in the index, and IndexBytes is the memory that it uses.
 	IndexBlocks int
 	IndexBytes  block.ByteCount
 	// Stalls and LongestFlush describe the disk's flushes since the daemon started. Flush describes

@@ -36,8 +36,9 @@ func (c *conn) admitRead(h wire.Header, meta []byte, m *wire.Read) (*replica, er
 }
 
 // handleRead serves blocks as of the requested LSN (R11). If they are in memory, it replies
-// immediately. Otherwise short reads wait for the disk together (R32), and a long one waits inline
-// if there is no other work, or else in a new goroutine.
+// immediately. Otherwise short reads wait for the disk together (R32), and a long one, or one
+// that must first read a part of the index, waits inline if there is no other work, or else in a new
+// goroutine.
 func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	var m wire.Read
 	rep, err := c.admitRead(h, meta, &m)
@@ -58,7 +59,7 @@ func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	switch {
 	case done || err != nil:
 		o.reply(err)
-	case m.Count < wire.LongRead:
+	case m.Count < wire.LongRead && !o.res.NeedsIndex():
 		c.reads.add(o, m.Count)
 	case !c.r.Buffered() && len(c.reads.ops) == 0 && !c.s.diskReads.slow() || !c.s.diskReads.enter(m.Count):
 		c.s.diskReads.observe(o.finish())
@@ -80,7 +81,8 @@ func readVersion(log *logstore.Segment, m *wire.Read, dst *logstore.ReadResult) 
 	return log.ReadVersion(m.Block, logstore.VersionSpan{Since: m.Since, At: m.At}, dst)
 }
 
-// handleMap reports which blocks are allocated, without reading them.
+// handleMap reports which blocks are allocated, without reading them. If it must read the index from
+// the disk, it does so in a new goroutine.
 func (c *conn) handleMap(h wire.Header, meta []byte) error {
 	var m wire.Read
 	rep, err := c.admitRead(h, meta, &m)
@@ -88,16 +90,31 @@ func (c *conn) handleMap(h wire.Header, meta []byte) error {
 		return err
 	}
 	o := newReadOp(c, h.Tag, rep, 0)
-	defer o.recycle()
-	runs, err := rep.log.Map(m.At, m.Block, m.Count, o.res.Runs[:0])
-	if err != nil {
-		c.refuse(h.Tag, err)
+	if rep.log.IndexInMemory(m.Block, m.Count) || !c.s.diskReads.enter(block.MaxRecordBlocks) {
+		o.replyMap(m.At, m.Block, m.Count)
 		return nil
 	}
+	at, first, n := m.At, m.Block, m.Count
+	c.tasks.Go(func() {
+		defer c.s.diskReads.leave(block.MaxRecordBlocks)
+		o.replyMap(at, first, n)
+		c.w.Flush()
+	})
+	return nil
+}
+
+// replyMap queues the reply to a MAP request.
+func (o *readOp) replyMap(at block.LSN, first block.Index, n block.Count) {
+	runs, err := o.replica.log.Map(at, first, n, o.res.Runs[:0])
+	if err != nil {
+		o.reply(err)
+		return
+	}
+	defer o.recycle()
 	o.res.Runs = runs
 	o.setData(runs[:min(len(runs), wire.MaxMapRuns)], nil, nil)
-	c.send(o.data.Append(c.head[:0], wire.TypeRuns, h.Tag), nil, nil)
-	return nil
+	o.head = o.data.Append(o.head[:0], wire.TypeRuns, o.tag)
+	_ = o.c.w.Queue(o.head, nil, nil) // the reader detects a broken connection
 }
 
 const (

@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"log/slog"
 	"path"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/wireclient"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/wire"
@@ -288,10 +290,30 @@ func (c *scrubber) repair() {
 		if c.s.ctx.Err() != nil {
 			return
 		}
-		if bad := h.log.Bad(); len(bad) > 0 {
+		c.refillSegment(h)
+		if bad := slices.DeleteFunc(h.log.Bad(), unindexed); len(bad) > 0 {
 			c.repairSegment(h, repairBatchFor(bad, c.rounds))
 		}
 	}
+}
+
+func unindexed(b logstore.BadBlock) bool { return b.Unindexed }
+
+// refillSegment repairs the blocks whose index entries are lost, as long as that makes progress. They
+// are fetched a MiB at a time, so repairBatch does not apply.
+func (c *scrubber) refillSegment(h *replica) {
+	for last := []logstore.BadBlock(nil); c.s.ctx.Err() == nil; {
+		lost := sliceutil.Filter(h.log.Bad(), unindexed)
+		if len(lost) == 0 || slices.Equal(blocksOf(lost), blocksOf(last)) {
+			return
+		}
+		c.repairSegment(h, lost)
+		last = lost
+	}
+}
+
+func blocksOf(bad []logstore.BadBlock) []block.Index {
+	return sliceutil.Map(bad, func(b logstore.BadBlock) block.Index { return b.Block })
 }
 
 // repairBatchFor returns the damaged blocks to repair in the given attempt. Successive attempts
@@ -342,7 +364,7 @@ func (c *scrubber) repairFrom(h *replica, from wireclient.Peer, bad []logstore.B
 		return bad, err
 	}
 	p.Quote(&stands[0])
-	left := bad[:0:0]
+	left, bad := c.refillFrom(h, p, bad)
 	for i, b := range bad {
 		repair, err := h.log.BeginRepair(b.Block)
 		if block.KindOf(err) == block.NotFound { // trimmed meanwhile
@@ -372,6 +394,47 @@ func (c *scrubber) repairFrom(h *replica, from wireclient.Peer, bad []logstore.B
 		}
 	}
 	return left, nil
+}
+
+// refillFrom repairs the blocks whose index entries are lost. It is unknown which version of them
+// the segment had, so it fetches the peer's leaf as catch-up does. It returns those of the blocks
+// that are still lost, and all the other blocks.
+func (c *scrubber) refillFrom(h *replica, p *wireclient.Conn, bad []logstore.BadBlock) (left, others []logstore.BadBlock) {
+	refilled := map[block.Index]bool{} // by the first block of each part of a leaf that was tried
+	for _, b := range bad {
+		if !b.Unindexed {
+			others = append(others, b)
+			continue
+		}
+		first := b.Block - b.Block%block.Index(leafPart)
+		if _, tried := refilled[first]; !tried {
+			n, err := refillPart(h, p, first)
+			c.s.counters.Mended.Add(uint64(n))
+			refilled[first] = err == nil && n > 0
+			if err != nil {
+				c.s.log.Info("cannot fetch blocks whose index entries are lost from a peer", "segment", h.log.ID(), "block", first, "err", err)
+			} else {
+				c.s.log.Info("repaired blocks whose index entries were lost", "segment", h.log.ID(), "block", first, "blocks", n)
+			}
+		}
+		if !refilled[first] {
+			left = append(left, b)
+		}
+	}
+	return left, others
+}
+
+// refillPart repairs the lost blocks in one part of a leaf, and returns their number.
+func refillPart(h *replica, p *wireclient.Conn, first block.Index) (int, error) {
+	if err := p.Send((&wire.Take{Identity: p.Ident, Block: first, Count: leafPart}).Append(nil, 1)); err != nil {
+		return 0, err
+	}
+	runs, buf, err := receiveLeafPart(p, first)
+	defer releaseBuffer(buf)
+	if err != nil {
+		return 0, err
+	}
+	return h.log.Refill(runs)
 }
 
 // identity returns the segment's identity, with its current epochs.

@@ -45,6 +45,29 @@ func ForIndex(stores int) block.ByteCount {
 	return block.ByteCount(limit) / 3 * 2 / block.ByteCount(stores)
 }
 
+// ForIndexCache returns the default size of each log store's cache of index leaves, given the number
+// of stores in this process. With a memory limit it returns zero, because the result of ForIndex
+// then bounds the cache. Otherwise the caches share a third of the machine's memory, since the heap
+// may grow to twice their size.
+func ForIndexCache(stores int) block.ByteCount {
+	if ForIndex(stores) != 0 {
+		return 0
+	}
+	info, _ := os.ReadFile("/proc/meminfo") // without it, there is no limit
+	return machineMemory(string(info)) / 3 / block.ByteCount(stores)
+}
+
+// machineMemory returns the total memory according to the contents of /proc/meminfo, or 0.
+func machineMemory(meminfo string) block.ByteCount {
+	for line := range strings.Lines(meminfo) {
+		if f := strings.Fields(line); len(f) == 3 && f[0] == "MemTotal:" && f[2] == "kB" {
+			n, _ := strconv.ParseUint(f[1], 10, 53)
+			return block.ByteCount(n) * block.KiB
+		}
+	}
+	return 0
+}
+
 // cgroupMemory returns the lowest memory limit of a process's cgroup and its ancestors, or 0 if
 // there is none. self is the content of /proc/self/cgroup. Only its cgroup v2 line is used.
 func cgroupMemory(root, self string) (limit block.ByteCount) {

@@ -57,3 +57,15 @@ func TestMemoryLimitOfTheUnit(t *testing.T) {
 		t.Errorf("a container may take %v, want 8 GiB", got)
 	}
 }
+
+func TestMachineMemory(t *testing.T) {
+	for meminfo, want := range map[string]block.ByteCount{
+		"MemTotal:       24576 kB\nMemFree:  1 kB\n": 24 * block.MiB,
+		"MemFree:  1 kB\n":                           0,
+		"":                                           0,
+	} {
+		if got := machineMemory(meminfo); got != want {
+			t.Errorf("machineMemory(%q) = %v, want %v", meminfo, got, want)
+		}
+	}
+}

@@ -19,6 +19,13 @@ const (
 	CorruptLeafAccepted    Mutant = "corrupt-leaf-accepted"   // a checkpoint leaf with a bad checksum is accepted
 	CorruptFooterAccepted  Mutant = "corrupt-footer-accepted" // a footer with a bad checksum is accepted
 	NoSyncAtStartup        Mutant = "no-sync-at-startup"      // data found at startup is assumed to be durable (T16)
+
+	EvictBeforeCheckpoint  Mutant = "evict-before-checkpoint"  // an index leaf is evicted while its checkpoint is still being written
+	CheckpointDropsJournal Mutant = "checkpoint-drops-journal" // changes to a paged leaf during a checkpoint are forgotten
+	JournalCountedTwice    Mutant = "journal-counted-twice"    // each reload of a leaf releases the blocks that its journal replaced
+	PagedLeafUnchecked     Mutant = "paged-leaf-unchecked"     // a leaf is paged in without verifying its checksum
+	RebuiltLeafUnchecked   Mutant = "rebuilt-leaf-unchecked"   // a leaf rebuilt from the log is not compared with the counts of blocks
+	RefillFromOlderPeer    Mutant = "refill-from-older-peer"   // lost blocks are refilled from a peer that has not settled their last change
 )
 
 // Mutants of the replication protocol, which the simulator detects.
@@ -245,6 +252,7 @@ func OfLogStore() []Mutant {
 	return []Mutant{
 		NoSync, OverlappingBatches, ChecksumOmitsOffset, AppendAfterTear, BlindRelocation, StaleFrame,
 		FreeBeforeCheckpoint, InconsistentCheckpoint, CorruptLeafAccepted, CorruptFooterAccepted, NoSyncAtStartup,
+		EvictBeforeCheckpoint, CheckpointDropsJournal, JournalCountedTwice, PagedLeafUnchecked, RebuiltLeafUnchecked, RefillFromOlderPeer,
 	}
 }
 

@@ -191,7 +191,10 @@ func StateName(g Generation) string { return format.FileName(format.StatePrefix,
 // LeavesName returns the name of the file of index leaves that checkpoint g wrote.
 func LeavesName(g Generation) string { return format.FileName(format.LeavesPrefix, uint32(g)) }
 
-// Names returns the names of the checkpoint's files, except for the manifest itself.
+// CountsName returns the name of the file with the block counts of checkpoint g.
+func CountsName(g Generation) string { return format.FileName(format.CountsPrefix, uint32(g)) }
+
+// Names returns the names of the files that the checkpoint needs, except for the manifest itself.
 func (m *Manifest) Names() []string {
 	names := []string{StateName(m.Generation)}
 	for _, p := range m.Parts {

@@ -37,6 +37,8 @@ type Segment struct {
 	Leaves    []blockmap.SavedLeaf // ascending; omits leaves unchanged up to the floor
 	Hydration hydration.State
 	Since     block.LSN // blockmap.Settled.Since
+	// Counts is stored in a file of its own; see EncodeCounts.
+	Counts blockmap.FileCounts
 }
 
 // File is a checkpoint's information about a log file.

@@ -126,6 +126,7 @@ const (
 	ManifestPrefix = "manifest-" // manifest-00000000 and -00000001, alternately
 	StatePrefix    = "state-"    // state-00000007: the state of checkpoint 7
 	LeavesPrefix   = "leaves-"   // leaves-00000007: the leaves that checkpoint 7 wrote
+	CountsPrefix   = "counts-"   // counts-00000007: the settled blocks of checkpoint 7 in each log file
 )
 
 // FileName returns a store file's name: the prefix and n as eight hexadecimal digits.

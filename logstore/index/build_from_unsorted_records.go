@@ -48,6 +48,12 @@ func (t *Drafts) Data(b block.Index, lsn block.LSN, l format.Location, sum block
 	}
 }
 
+// Moved is like Data, but l wins on an equal LSN wherever the move started. That finds the copy of
+// the block that the index had, even if the log also holds a duplicate of its record.
+func (t *Drafts) Moved(b block.Index, lsn block.LSN, l format.Location, sum block.Sum) {
+	t.Data(b, lsn, l, sum, t.slot(int(b / blockmap.LeafBlocks)).open().locs[b%blockmap.LeafBlocks])
+}
+
 // Wipe adds a ZERO or TRIM. A leaf that the range covers entirely takes constant time.
 func (t *Drafts) Wipe(first block.Index, n block.Count, flags uint16, lsn block.LSN) {
 	end := uint64(first) + uint64(n)

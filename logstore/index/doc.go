@@ -8,7 +8,8 @@
 // logstore/internal/blockmap stores the block locations.
 //
 // Invariants: what a read sees depends only on LSNs, never on the order of arrival or the order in
-// the log (rule R19). An index's Accounts count exactly the blocks that it points to.
+// the log (rule R19). An index's Accounts count exactly the blocks that it points to, and
+// also the blocks that were replaced in a leaf since it was evicted, until the leaf is reloaded.
 //
 // The owner of an Index must guard it with a lock.
 package index

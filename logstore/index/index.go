@@ -182,11 +182,13 @@ func (x *Index) Resolve(at block.LSN, first block.Index, n block.Count, fn func(
 }
 
 // Relocate records that block b, written at lsn, has moved on disk. It does so only if the index
-// still has the block at location from (compare-and-set), and reports whether it did.
+// still has the block at location from (compare-and-set), and reports whether it did. If the
+// block's leaf is evicted, that is decided only when the leaf is reloaded.
 func (x *Index) Relocate(b block.Index, lsn block.LSN, from, to format.Location) bool {
-	if n := x.Recent.LiesAt(b, from.Packed()); n != nil {
-		n.Place, lsn = to.Packed(), n.LSN
-	} else if x.Settled.Move(b, from.Packed(), to.Packed()) {
+	recent, evicted := x.Recent.LiesAt(b, from.Packed()), x.Settled.Evicted(b)
+	if recent != nil {
+		recent.Place, lsn = to.Packed(), recent.LSN
+	} else if !evicted && x.Settled.Move(b, from.Packed(), to.Packed()) {
 		x.accountMove(from, to)
 		return true
 	}
@@ -194,8 +196,25 @@ func (x *Index) Relocate(b block.Index, lsn block.LSN, from, to format.Location)
 	x.Chain.Edit(lsn, func(v *Version) { moved = v.Move(int(b)-int(v.Block), from, to) })
 	if moved {
 		x.accountMove(from, to)
+	} else if recent == nil && evicted {
+		x.Settled.MoveLater(b, from.Packed(), to.Packed(), 0)
+		x.account(to, 1)
 	}
 	return moved
+}
+
+// Refill applies a RELOC record whose source is in blockmap.LostFile. It gives the blocks that are
+// still lost their new locations and their checksums.
+func (x *Index) Refill(d *format.Descriptor, sums []block.Sum, to format.Location) {
+	for i, sum := range sums {
+		b, at := block.Index(d.Block)+block.Index(i), to.Plus(i)
+		if x.Settled.Evicted(b) {
+			x.Settled.MoveLater(b, d.Source.Plus(i).Packed(), at.Packed(), sum)
+		} else if !x.Settled.Refill(b, at.Packed(), sum) {
+			continue
+		}
+		x.account(at, 1)
+	}
 }
 
 // RelocateRun applies a RELOC record, which the cleaner logs when it moves blocks. It skips blocks
@@ -212,14 +231,33 @@ func (x *Index) accountMove(from, to format.Location) {
 }
 
 // PointsAt reports whether the data at l is still live: whether the index uses it for block b, in
-// the record at lsn or in any other version, such as a repaired one.
+// the record at lsn or in any other version, such as a repaired one. It needs b's leaf in memory
+// only if the segment has settled blocks in l's file.
 func (x *Index) PointsAt(b block.Index, lsn block.LSN, l format.Location) bool {
-	if p, _ := x.Settled.Get(b); p == l.Packed() || x.Recent.LiesAt(b, l.Packed()) != nil {
+	if x.HasSettledIn(l.File) {
+		if p, _ := x.Settled.Get(b); p == l.Packed() {
+			return true
+		}
+	}
+	if x.Recent.LiesAt(b, l.Packed()) != nil {
 		return true
 	}
 	e, ok := x.Chain.Get(lsn)
 	i := int(b) - int(e.Value.Block)
 	return ok && e.Value.Type == format.TypeWrite && i >= 0 && i < int(e.Value.Count) && e.Value.Place(i) == l
+}
+
+// HasSettledIn reports whether log file f may hold settled blocks of the segment.
+func (x *Index) HasSettledIn(f format.FileSeq) bool { return x.Settled.Files().In(uint32(f)) > 0 }
+
+// MayBeNewest reports whether the newest version of block b is at l. It returns true if only an
+// evicted leaf could tell.
+func (x *Index) MayBeNewest(b block.Index, l format.Location) bool {
+	if !x.Settled.Evicted(b) {
+		return x.Newest(b).At == l
+	}
+	v := x.Recent.Find(b, x.Chain.SCL())
+	return v == nil || v.Place == l.Packed()
 }
 
 // Newest returns the version of block b as of the SCL, the LSN up to which no record is missing.
@@ -257,9 +295,22 @@ func (x *Index) account(l format.Location, n int) {
 	}
 }
 
-// References calls fn for each range of n contiguous blocks that the index points to.
+// References calls fn for each range of n contiguous blocks that the index points to. All leaves
+// must be in memory.
 func (x *Index) References(fn func(l format.Location, n int)) {
 	x.Settled.Each(func(_ block.Index, p blockmap.Location, _ block.Sum) { fn(format.Unpacked(p), 1) })
+	x.recordReferences(fn)
+}
+
+// Counts is like References, but needs no leaf in memory. Only the file of each location is valid.
+func (x *Index) Counts(fn func(l format.Location, n int)) {
+	for _, c := range x.Settled.Files() {
+		fn(format.DataAt(format.FileSeq(c.File), 0), int(c.Blocks))
+	}
+	x.recordReferences(fn)
+}
+
+func (x *Index) recordReferences(fn func(l format.Location, n int)) {
 	for _, e := range x.Chain.Path() {
 		e.Value.References(fn)
 	}

@@ -2,8 +2,11 @@ package blockmap
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/invariant"
+	"github.com/sextantdisk/sextant/internal/mutant"
 )
 
 // Saved is where a checkpoint stores the blocks of a leaf. Part is 0 if they are not stored.
@@ -27,6 +30,24 @@ type SavedLeaf struct {
 type Blocks struct {
 	blocks []entry
 	rest   Location
+	// For an evicted leaf, blocks is set by Resolve from the saved leaf and its journal.
+	base    Saved
+	changes []change
+	counted int
+}
+
+// Base returns the saved leaf that Resolve needs, if the leaf was evicted at the time of Freeze.
+func (b *Blocks) Base() (at Saved, evicted bool) { return b.base, b.base.Part != 0 }
+
+// Counted reports whether the index had counted all changes in b. If not, the caller must pass the
+// saved leaf to Reload before it calls Keep.
+func (b *Blocks) Counted() bool { return b.counted == len(b.changes) }
+
+// Resolve computes the blocks from p, the leaf at Base. files is a copy of the index's Files at the
+// time of Freeze. Resolve subtracts the blocks that the index had not released by then.
+func (b *Blocks) Resolve(p []byte, files *FileCounts) {
+	l := replay(p, b.changes, b.counted, func(dead Location) { files.add(dead.File(), -1) })
+	b.blocks, b.rest = l.blocks, l.rest.location()
 }
 
 // Freeze starts a checkpoint of the index t. It calls fn for each leaf (a 2 MiB range) in ascending
@@ -36,7 +57,7 @@ type Blocks struct {
 func (t *Settled) Freeze(again func(Saved) bool, fn func(SavedLeaf, *Blocks)) {
 	t.table.runs(func(no, more int, l *leaf) {
 		s := SavedLeaf{No: no, MaxLSN: l.maxLSN, Saved: l.saved, More: more}
-		if len(l.blocks) == 0 {
+		if !l.hasBlocks() {
 			s.Rest = Kind(l.rest)
 			fn(s, nil)
 			return
@@ -49,16 +70,32 @@ func (t *Settled) Freeze(again func(Saved) bool, fn func(SavedLeaf, *Blocks)) {
 			l.dirty = false
 			t.dirty--
 		}
-		l.frozen = true
-		fn(s, &Blocks{l.blocks, l.rest.location()})
+		fn(s, t.freeze(no, l))
 	})
+}
+
+func (t *Settled) freeze(no int, l *leaf) *Blocks {
+	j := t.journals[no]
+	if j != nil {
+		j.frozen = len(j.changes)
+	}
+	switch {
+	case l.state == evicted && j != nil:
+		return &Blocks{base: l.saved, changes: j.changes, counted: j.counted}
+	case l.state == evicted:
+		return &Blocks{base: l.saved}
+	case l.state == pinned:
+		t.setState(l, saving)
+	}
+	l.frozen = true
+	return &Blocks{blocks: l.blocks, rest: l.rest.location()}
 }
 
 // frozen returns the index leaf with the given number if it is unchanged since a checkpoint took
 // the snapshot b of its blocks. Otherwise it returns nil.
 func (t *Settled) frozen(no int, b *Blocks) *leaf {
 	l := t.table.find(no)
-	if b == nil || l == nil || len(l.blocks) == 0 || &l.blocks[0] != &b.blocks[0] {
+	if b == nil || l == nil || len(l.blocks) == 0 || len(b.blocks) == 0 || &l.blocks[0] != &b.blocks[0] {
 		return nil
 	}
 	return l
@@ -73,17 +110,36 @@ func (t *Settled) Thaw(no int, b *Blocks) {
 
 // Keep records where a checkpoint has saved the given index leaf, once the checkpoint is durable.
 func (t *Settled) Keep(no int, at Saved) {
-	if l := t.table.find(no); l != nil && len(l.blocks) > 0 {
-		l.saved = at
+	l := t.table.find(no)
+	if l == nil || !l.hasBlocks() {
+		return
 	}
+	l.saved = at
+	if l.state == saving {
+		t.setState(l, cached)
+	}
+	j := t.journals[no]
+	if j == nil {
+		return
+	}
+	invariant.That(j.counted >= j.frozen, "a checkpoint saved changes to an index leaf that were never counted")
+	if j.frozen == len(j.changes) || mutant.On(mutant.CheckpointDropsJournal) {
+		t.dropJournal(no)
+		return
+	}
+	t.setChanges(j, slices.Clone(j.changes[j.frozen:]))
+	j.counted, j.frozen = j.counted-j.frozen, 0
 }
 
 // Spoil marks a leaf as dirty again, because the checkpoint that was writing it has failed. b is
 // the leaf's snapshot from Freeze, or nil if Thaw has already released it.
 func (t *Settled) Spoil(no int, b *Blocks) {
 	t.Thaw(no, b)
-	if l := t.table.find(no); l != nil && len(l.blocks) > 0 {
+	if l := t.table.find(no); l != nil && l.hasBlocks() {
 		t.markDirty(l)
+		if l.state == saving {
+			t.pin(no, l)
+		}
 	}
 }
 
@@ -118,6 +174,15 @@ func (b *Blocks) Encode(p []byte) block.Sum {
 	return block.Checksum(p)
 }
 
+// EncodeLeaf is Blocks.Encode for leaf number no as it is now.
+func (t *Settled) EncodeLeaf(no int, p []byte) block.Sum {
+	var b Blocks
+	if l := inMemory(t.table.find(no)); l != nil {
+		b.blocks, b.rest = l.blocks, l.rest.location()
+	}
+	return b.Encode(p)
+}
+
 // Restore creates the index leaves that the checkpoint entry s describes. Load adds their blocks.
 func (t *Settled) Restore(s SavedLeaf) {
 	for no, end := s.No, s.No+s.More+1; no < end; {
@@ -145,9 +210,28 @@ func (s *SavedLeaf) Joins(next SavedLeaf) bool {
 // Load decodes the blocks of leaf number no from p, whose checksum the caller has verified. It
 // returns false if a block is in a log file numbered above highest.
 func (t *Settled) Load(no int, p []byte, at Saved, highest uint32) bool {
+	r, ok := decode(p, highest)
+	if !ok {
+		return false
+	}
 	l := t.table.make(no)
+	l.rest = r.rest
+	t.setBlocks(l, r.blocks)
+	if len(l.blocks) > 0 {
+		l.saved = at
+	}
+	for i := range l.blocks {
+		if e := &l.blocks[i]; e.kind().HasData() {
+			t.hold(e.location())
+		}
+	}
+	return true
+}
+
+// decode returns the blocks and the default state of an encoded leaf. It returns false if a block
+// is in a log file numbered above highest.
+func decode(p []byte, highest uint32) (l leaf, ok bool) {
 	data, zeroes := count(p)
-	l.rest = defaultStateOf(Never)
 	n := data + zeroes
 	if zeroes > LeafBlocks-n {
 		l.rest, n = defaultStateOf(Zero), LeafBlocks-zeroes
@@ -156,24 +240,19 @@ func (t *Settled) Load(no int, p []byte, at Saved, highest uint32) bool {
 		n = LeafBlocks
 	}
 	le := binary.LittleEndian
-	blocks := make([]entry, 0, n)
+	l.blocks = make([]entry, 0, n)
 	for i := range LeafBlocks {
 		place := Location(le.Uint64(p[i*8:]))
 		if !place.Kind().HasData() {
 			place = defaultStateOf(place.Kind()).location()
 		} else if place.File() > highest {
-			return false
+			return leaf{}, false
 		}
 		if e := newEntry(i, place, block.Sum(le.Uint32(p[LeafBlocks*8+i*4:]))); n == LeafBlocks || !l.rest.is(&e) {
-			blocks = append(blocks, e)
+			l.blocks = append(l.blocks, e)
 		}
 	}
-	t.data += data
-	t.setBlocks(l, blocks)
-	if n > 0 {
-		l.saved = at
-	}
-	return true
+	return l, true
 }
 
 // count returns the number of data blocks and of zero blocks in an encoded leaf.

@@ -94,7 +94,11 @@ type leaf struct {
 	frozen bool
 	// dirty is set if blocks differs from the saved leaf.
 	dirty bool
+	state residence
 }
+
+// hasBlocks reports whether the leaf may have blocks that are not in its default state.
+func (l *leaf) hasBlocks() bool { return len(l.blocks) > 0 || l.state == evicted }
 
 // defaultState is the state of the blocks that a leaf has no entry for: never written, or zeroed.
 type defaultState uint8

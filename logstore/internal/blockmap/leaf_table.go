@@ -30,6 +30,10 @@ const (
 	nodeSize  = 32
 	groupSize = 40
 	wideSize  = 24
+
+	countSize   = 8
+	changeSize  = 24
+	journalSize = 40 + 40 // with its map entries
 )
 
 // maxPages is the number of pages in the largest protection group, of 64 GiB.

@@ -10,12 +10,14 @@ import (
 
 func TestSizeConstantsMatchTheTypes(t *testing.T) {
 	for name, c := range map[string][2]int{
-		"page":  {pageSize, int(unsafe.Sizeof(page{}))},
-		"leaf":  {leafSize, int(unsafe.Sizeof(leaf{}))},
-		"entry": {entrySize, int(unsafe.Sizeof(entry{}))},
-		"node":  {nodeSize, int(unsafe.Sizeof(node{}))},
-		"group": {groupSize, int(unsafe.Sizeof(group{}))},
-		"wide":  {wideSize, int(unsafe.Sizeof(Wide{}))},
+		"page":   {pageSize, int(unsafe.Sizeof(page{}))},
+		"leaf":   {leafSize, int(unsafe.Sizeof(leaf{}))},
+		"entry":  {entrySize, int(unsafe.Sizeof(entry{}))},
+		"node":   {nodeSize, int(unsafe.Sizeof(node{}))},
+		"group":  {groupSize, int(unsafe.Sizeof(group{}))},
+		"count":  {countSize, int(unsafe.Sizeof(FileCount{}))},
+		"change": {changeSize, int(unsafe.Sizeof(change{}))},
+		"wide":   {wideSize, int(unsafe.Sizeof(Wide{}))},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("a %s takes %d bytes, counted are %d", name, c[1], c[0])
@@ -100,5 +102,23 @@ func TestRecentIsSmall(t *testing.T) {
 	}
 	if r.Memory() > 64*block.KiB {
 		t.Errorf("%v are kept for nothing", r.Memory())
+	}
+}
+
+// The index of 1 TiB of evicted data is small, even if each segment has blocks in each log file.
+func TestEvictedIndexIsSmall(t *testing.T) {
+	const files, leaves = 4096, int(block.DefaultPGSize / block.Size / LeafBlocks)
+	var s Settled
+	counts := make(FileCounts, files)
+	for i := range counts {
+		counts[i] = FileCount{uint32(1 + i), int32(leaves * LeafBlocks / files)}
+	}
+	s.RestoreFiles(counts)
+	for no := range leaves {
+		s.RestoreEvicted(Stored{no, Saved{Part: 1, At: uint32(no)}})
+	}
+	perTiB := s.Memory() * block.TiB / (block.ByteCount(s.Data()) * block.Size)
+	if t.Logf("%v for each TiB", perTiB); perTiB > 30*block.MiB {
+		t.Errorf("the index takes %v for each TiB, want at most 30 MiB", perTiB)
 	}
 }

@@ -199,7 +199,7 @@ func (m *machine) compare() {
 	if data != m.is.Data() || !maps.Equal(got, m.want.blocks) {
 		m.t.Fatalf("%d blocks of data are reported, %d listed, there are %d", m.is.Data(), len(got), data)
 	}
-	memory, dirty := cap(m.is.table.pages)*pageSize, 0
+	memory, dirty := cap(m.is.table.pages)*pageSize+cap(m.is.files)*countSize, 0
 	for _, p := range m.is.table.pages {
 		memory += cap(p.leaves) * leafSize
 	}

@@ -14,7 +14,19 @@ import (
 type Settled struct {
 	table table
 	data  int // blocks of data
+	files FileCounts
 	dirty int // leaves that the next checkpoint has to write
+
+	// Journal is set while memory is short. Changes to leaves in memory are then journaled, so that
+	// those leaves can still be evicted.
+	Journal   bool
+	journals  map[int]*journal // by leaf number
+	uncounted map[int]bool     // the leaves whose journals have changes that are not counted
+	journaled int              // bytes of journals
+	bytes     [saving + 1]int  // of the leaves' blocks, by residence
+	evicted   int              // leaves
+	hand      int              // the leaf at which Evict continues
+
 	// Since is the LSN from which the last change of each leaf (2 MiB of blocks) is known. Earlier
 	// ZERO and TRIM records may be gone from the log, so any leaf may have changed as late as Since.
 	Since block.LSN
@@ -25,11 +37,16 @@ type Settled struct {
 // Data returns the number of data blocks.
 func (t *Settled) Data() int { return t.data }
 
+// Files returns the number of data blocks in each log file. It is valid until t changes.
+func (t *Settled) Files() FileCounts { return t.files }
+
 // Dirty returns the number of leaves that the next checkpoint has to write.
 func (t *Settled) Dirty() int { return t.dirty }
 
 // Memory returns the bytes that t uses.
-func (t *Settled) Memory() block.ByteCount { return block.ByteCount(t.table.memory) }
+func (t *Settled) Memory() block.ByteCount {
+	return block.ByteCount(t.table.memory + t.journaled + cap(t.files)*countSize)
+}
 
 // End returns one more than the number of the last leaf that t stores.
 func (t *Settled) End() int { return t.table.end() }
@@ -44,7 +61,7 @@ func (t *Settled) Get(b block.Index) (Location, block.Sum) {
 		e := &l.blocks[b%LeafBlocks]
 		return e.location(), e.sum
 	}
-	return l.get(int(b % LeafBlocks))
+	return inMemory(l).get(int(b % LeafBlocks))
 }
 
 // Reader iterates over consecutive blocks of a Settled. It is valid until the Settled changes.
@@ -66,7 +83,7 @@ func (t *Settled) From(b block.Index) Reader {
 
 func (r *Reader) enter(leaf, next int) {
 	r.leaf, r.next, r.blocks, r.at, r.rest = leaf, next, nil, 0, 0
-	if l := r.table.find(leaf); l != nil {
+	if l := inMemory(r.table.find(leaf)); l != nil {
 		r.blocks, r.rest = l.blocks, l.rest.location()
 		r.at, _ = search(l.blocks, next)
 	}
@@ -97,18 +114,22 @@ func (t *Settled) Uniform(b block.Index) (Kind, bool) {
 	if l == nil {
 		return Never, true
 	}
-	return Kind(l.rest), len(l.blocks) == 0
+	return Kind(l.rest), !l.hasBlocks()
 }
 
 // Each calls fn for each data block, in ascending order.
 func (t *Settled) Each(fn func(b block.Index, p Location, sum block.Sum)) {
-	t.table.each(func(no int, l *leaf) {
-		for i := range l.blocks {
-			if e := &l.blocks[i]; e.kind().HasData() {
-				fn(block.Index(no*LeafBlocks+e.number()), e.location(), e.sum)
-			}
+	t.table.each(func(no int, _ *leaf) { t.EachIn(no, fn) })
+}
+
+// EachIn calls fn for each data block of leaf number no, in ascending order.
+func (t *Settled) EachIn(no int, fn func(b block.Index, p Location, sum block.Sum)) {
+	l := inMemory(t.table.find(no))
+	for i := 0; l != nil && i < len(l.blocks); i++ {
+		if e := &l.blocks[i]; e.kind().HasData() {
+			fn(block.Index(no*LeafBlocks+e.number()), e.location(), e.sum)
 		}
-	})
+	}
 }
 
 // MaxLSN returns the LSN of the last change applied to a leaf, or 0 if there is none.
@@ -131,20 +152,20 @@ func (t *Settled) Forget() {
 
 // Set records that the data of block b, written at lsn, is at log location p.
 func (t *Settled) Set(b block.Index, p Location, sum block.Sum, lsn block.LSN) {
-	l := t.table.make(int(b / LeafBlocks))
+	no, n := int(b/LeafBlocks), int(b%LeafBlocks)
+	l := t.table.make(no)
 	l.settled(lsn)
-	t.markDirty(l)
-	n := int(b % LeafBlocks)
+	t.hold(p)
+	if !t.record(no, l, change{to: p, sum: sum, first: uint16(n)}) {
+		return
+	}
 	i, found := search(l.blocks, n)
 	if !found {
-		t.data++
 		t.insert(l, i, newEntry(n, p, sum))
 		return
 	}
 	if e := &l.blocks[i]; e.kind().HasData() {
-		t.replaced(e.location())
-	} else {
-		t.data++
+		t.release(e.location())
 	}
 	l.blocks[i] = newEntry(n, p, sum)
 }
@@ -168,8 +189,16 @@ func (t *Settled) insert(l *leaf, i int, e entry) {
 
 // Move changes the location of a data block, if its location still equals from (compare-and-set,
 // for RELOC).
-func (t *Settled) Move(b block.Index, from, to Location) bool {
-	l := t.table.find(int(b / LeafBlocks))
+func (t *Settled) Move(b block.Index, from, to Location) bool { return t.move(b, from, to, 0) }
+
+// Refill is Move for a block in LostFile, which also gets its checksum back.
+func (t *Settled) Refill(b block.Index, to Location, sum block.Sum) bool {
+	return t.move(b, At(LostFile, uint16(b%LeafBlocks)), to, sum)
+}
+
+func (t *Settled) move(b block.Index, from, to Location, sum block.Sum) bool {
+	no := int(b / LeafBlocks)
+	l := inMemory(t.table.find(no))
 	if l == nil || len(l.blocks) == 0 {
 		return false
 	}
@@ -177,8 +206,13 @@ func (t *Settled) Move(b block.Index, from, to Location) bool {
 	if !found || l.blocks[i].location() != from && !mutant.On(mutant.BlindRelocation) {
 		return false
 	}
-	t.markDirty(l)
-	l.blocks[i] = newEntry(int(b%LeafBlocks), to, l.blocks[i].sum)
+	if from.File() != LostFile {
+		sum = l.blocks[i].sum
+	}
+	t.record(no, l, change{from: from, to: to, sum: sum, first: uint16(b % LeafBlocks)})
+	t.files.add(from.File(), -1)
+	t.files.add(to.File(), 1)
+	l.blocks[i] = newEntry(int(b%LeafBlocks), to, sum)
 	return true
 }
 
@@ -193,20 +227,23 @@ const pageBlocks = pageLeaves * LeafBlocks
 func (t *Settled) Wipe(first block.Index, n block.Count, k Kind, lsn block.LSN) {
 	end := uint64(first) + uint64(n)
 	for at := uint64(first); at < end; {
-		if at%pageBlocks == 0 && end-at >= pageBlocks && lsn != 0 && !mutant.On(mutant.RewoundLeafKeepsLSN) {
+		if at%pageBlocks == 0 && end-at >= pageBlocks && lsn != 0 && !mutant.On(mutant.RewoundLeafKeepsLSN) && t.Has(block.Index(at), pageBlocks) {
 			t.wipePage(uint(at/pageBlocks), leaf{maxLSN: lsn, rest: defaultStateOf(k)})
 			at += pageBlocks
 			continue
 		}
 		next := min(end, (at/LeafBlocks+1)*LeafBlocks)
-		l := t.table.make(int(at / LeafBlocks))
+		no, from, count := int(at/LeafBlocks), int(at%LeafBlocks), int(next-at)
+		l := t.table.make(no)
 		l.settled(lsn)
-		if next-at == LeafBlocks {
+		switch {
+		case count == LeafBlocks && l.state != evicted:
 			t.dropBlocks(l.blocks)
-			t.empty(l)
+			t.empty(no, l)
 			l.rest = defaultStateOf(k)
-		} else if len(l.blocks) > 0 {
-			t.wipePart(l, int(at%LeafBlocks), int(next-at), defaultStateOf(k))
+		case l.hasBlocks() && t.record(no, l, change{to: Of(k), first: uint16(from), count: uint16(count)}):
+			t.wipePart(l, from, count, defaultStateOf(k))
+			t.shrink(no, l)
 		}
 		at = next
 	}
@@ -214,10 +251,12 @@ func (t *Settled) Wipe(first block.Index, n block.Count, k Kind, lsn block.LSN) 
 
 // wipePage sets all leaves of a page to l, which has no blocks.
 func (t *Settled) wipePage(no uint, l leaf) {
-	if p := t.table.page(no); p != nil {
-		for i := range p.leaves {
-			t.dropBlocks(p.leaves[i].blocks)
-			t.empty(&p.leaves[i])
+	if p := t.table.page(no); p != nil && !p.uniform() {
+		for i := range uint(pageLeaves) {
+			if old := p.find(i); old != nil {
+				t.dropBlocks(old.blocks)
+				t.empty(int(no*pageLeaves+i), old)
+			}
 		}
 	}
 	t.table.fill(no, l)
@@ -225,7 +264,6 @@ func (t *Settled) wipePage(no uint, l leaf) {
 
 // wipePart marks n blocks of leaf l, starting at index from, as zeroed or trimmed.
 func (t *Settled) wipePart(l *leaf, from, n int, as defaultState) {
-	t.markDirty(l)
 	first, _ := search(l.blocks, from)
 	end, _ := search(l.blocks, from+n)
 	t.dropBlocks(l.blocks[first:end])
@@ -246,17 +284,16 @@ func (t *Settled) wipePart(l *leaf, from, n int, as defaultState) {
 		}
 		t.setBlocks(l, slices.Concat(l.blocks[:first], wiped, l.blocks[end:]))
 	}
-	t.shrink(l)
 }
 
-func (t *Settled) shrink(l *leaf) {
+func (t *Settled) shrink(no int, l *leaf) {
 	n := len(l.blocks)
 	if n == LeafBlocks {
 		n = listed(l.blocks, l.rest)
 	}
 	switch {
 	case n == 0:
-		t.empty(l)
+		t.empty(no, l)
 	case n < cap(l.blocks)/4:
 		few := make([]entry, 0, n)
 		for i := range l.blocks {
@@ -271,13 +308,21 @@ func (t *Settled) shrink(l *leaf) {
 func (t *Settled) dropBlocks(blocks []entry) {
 	for i := range blocks {
 		if e := &blocks[i]; e.kind().HasData() {
-			t.data--
-			t.replaced(e.location())
+			t.release(e.location())
 		}
 	}
 }
 
-func (t *Settled) replaced(p Location) {
+// hold counts a block that has become live.
+func (t *Settled) hold(p Location) {
+	t.data++
+	t.files.add(p.File(), 1)
+}
+
+// release counts a block that is no longer live.
+func (t *Settled) release(p Location) {
+	t.data--
+	t.files.add(p.File(), -1)
 	if t.Gone != nil {
 		t.Gone(p)
 	}
@@ -297,16 +342,20 @@ func (t *Settled) markDirty(l *leaf) {
 }
 
 // empty frees a leaf's block entries, and clears its checkpoint state.
-func (t *Settled) empty(l *leaf) {
+func (t *Settled) empty(no int, l *leaf) {
 	if l.dirty {
 		t.dirty--
 	}
 	t.setBlocks(l, nil)
+	t.setState(l, cached)
+	t.dropJournal(no)
 	l.frozen, l.dirty, l.saved = false, false, Saved{}
 }
 
 func (t *Settled) setBlocks(l *leaf, blocks []entry) {
-	t.table.memory += (cap(blocks) - cap(l.blocks)) * entrySize
+	more := (cap(blocks) - cap(l.blocks)) * entrySize
+	t.table.memory += more
+	t.bytes[l.state] += more
 	l.blocks = blocks
 }
 
@@ -315,7 +364,7 @@ func (t *Settled) setBlocks(l *leaf, blocks []entry) {
 func (t *Settled) Describe() string {
 	var b strings.Builder
 	t.table.each(func(no int, l *leaf) {
-		if len(l.blocks) == 0 && l.maxLSN == 0 && l.rest == 0 {
+		if len(inMemory(l).blocks) == 0 && l.maxLSN == 0 && l.rest == 0 {
 			return
 		}
 		fmt.Fprintf(&b, "leaf %d up to %v:", no, l.maxLSN)

@@ -1,0 +1,370 @@
+package logstore
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/logstore/ckpt"
+	"github.com/sextantdisk/sextant/logstore/format"
+	"github.com/sextantdisk/sextant/logstore/index"
+	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
+)
+
+// A checkpoint's copy of a leaf may be damaged (docs/internals/log-store.md, "A damaged leaf"). If
+// the leaf is in memory, the next checkpoint writes it again. Otherwise the cleaner rebuilds it from
+// the log; on its goroutine no file is freed in the meantime. If that fails, the leaf's blocks are
+// marked as lost, and the daemon refills them from a peer.
+
+const (
+	// leafRetry is the interval between attempts to read or rebuild a leaf.
+	leafRetry = 5 * time.Second
+	// leafPatience is how long the disk must have returned errors before a leaf is given up. A wrong
+	// checksum needs no such wait.
+	leafPatience = time.Minute
+)
+
+// leafError marks the failure to read an index leaf.
+type leafError struct{ error }
+
+func (e leafError) Unwrap() error { return e.error }
+
+func isLeafError(err error) bool {
+	var e leafError
+	return errors.As(err, &e)
+}
+
+// unreadableLeaf is an evicted leaf whose saved copy could not be read.
+type unreadableLeaf struct {
+	at           blockmap.Saved
+	since, retry time.Time
+	attempts     int // including the one in progress
+}
+
+// noteUnreadable reports that a saved leaf cannot be read, and has it replaced. It returns false if
+// the leaf is no longer saved there.
+func (g *Segment) noteUnreadable(l blockmap.Stored, cause error) bool {
+	s, t := g.store, &g.mu.index.Settled
+	g.mu.Lock()
+	current := slices.Contains(t.SavedFrom(l.No, 1), l) && !g.dropped.Load() && !errors.Is(cause, errLeafFileClosed)
+	if !current || g.mu.unreadable[l.No].at == l.At {
+		g.mu.Unlock()
+		return current
+	}
+	inMemory := t.Unsave(l)
+	if !inMemory {
+		if g.mu.unreadable == nil {
+			g.mu.unreadable = make(map[int]unreadableLeaf)
+		}
+		g.mu.unreadable[l.No] = unreadableLeaf{at: l.At, since: s.cfg.Clock.Now()}
+	}
+	g.weighLocked()
+	g.mu.Unlock()
+	s.cfg.Logger.Error("cannot read a part of the index from the checkpoint; it will be rebuilt", "segment", g.id, "block", l.No*leafBlocks, "err", cause)
+	s.reportDamage(damageOf(l.At))
+	if inMemory {
+		s.ckpt.request()
+	} else {
+		s.pager.failing.Store(true)
+		s.cleaner.wake.notify()
+	}
+	return true
+}
+
+// rebuildLeaves replaces the leaves that cannot be read.
+func (c *cleaner) rebuildLeaves(stop <-chan struct{}) {
+	s := c.store
+	if !s.pager.failing.Swap(false) {
+		return
+	}
+	for _, g := range s.Segments() {
+		if g.leavesDue() && !stopped(stop) {
+			if err := c.rebuildLeavesOf(g, stop); err != nil {
+				s.cfg.Logger.Warn("cannot rebuild a part of the index yet", "segment", g.id, "err", err)
+			}
+		}
+		if g.forgetReplacedLeaves() {
+			s.pager.failing.Store(true)
+		}
+	}
+}
+
+// leavesDue reports whether it is time to try the segment's unreadable leaves again.
+func (g *Segment) leavesDue() (due bool) {
+	now := g.store.cfg.Clock.Now()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for no, u := range g.mu.unreadable {
+		if !now.Before(u.retry) {
+			u.retry, u.attempts, due = now.Add(leafRetry), u.attempts+1, true
+			g.mu.unreadable[no] = u
+		}
+	}
+	return due
+}
+
+// forgetReplacedLeaves stops tracking the unreadable leaves that are in memory again, and has them
+// saved elsewhere. It reports whether any are left.
+func (g *Segment) forgetReplacedLeaves() (left bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for no, u := range g.mu.unreadable {
+		if g.mu.index.Settled.Unsave(blockmap.Stored{No: no, At: u.at}) {
+			delete(g.mu.unreadable, no)
+			g.weighLocked()
+			g.store.ckpt.request()
+		}
+	}
+	return len(g.mu.unreadable) > 0
+}
+
+// rebuildLeavesOf replaces all leaves of g that cannot be read. After an error nothing has changed.
+func (c *cleaner) rebuildLeavesOf(g *Segment, stop <-chan struct{}) error {
+	damaged, patient, err := g.findDamagedLeaves()
+	if err != nil || len(damaged) == 0 {
+		return err
+	}
+	waits := patient && slices.ContainsFunc(damaged, func(d damagedLeaf) bool { return !d.certain })
+	if waits && !slices.ContainsFunc(damaged, func(d damagedLeaf) bool { return d.attempts < 2 }) {
+		return nil // the log could not replace them, but the disk may yet return them
+	}
+	proven, current, err := c.store.leavesFromLog(g, damaged, stop)
+	if isTransient(err) || errors.Is(err, errStopped) || err != nil && patient {
+		return err
+	}
+	for _, leaves := range []map[int][]byte{proven, current} {
+		if len(leaves) < len(damaged) {
+			continue
+		}
+		if done, err := g.replaceLeaves(damaged, leaves); done || err != nil {
+			return err
+		}
+	}
+	if waits {
+		return block.Errorf(block.Unavailable, "the log cannot replace the leaf, and the disk may yet return it")
+	}
+	// Once the cleaner has reclaimed the lost blocks, the log would have older data in their place.
+	if err := c.cold.forbidRebuild(g); err != nil {
+		return err
+	}
+	if done, err := g.replaceLeaves(damaged, proven); done || err != nil {
+		return err
+	}
+	_, err = g.replaceLeaves(damaged, nil)
+	return err
+}
+
+type damagedLeaf struct {
+	blockmap.Stored
+	certain  bool // its bytes are wrong or missing; otherwise the disk has returned an error
+	attempts int
+}
+
+// findDamagedLeaves reads all evicted leaves, and returns those that are unusable. patient is false
+// once they all have been for leafPatience. It returns only transient errors.
+func (g *Segment) findDamagedLeaves() (damaged []damagedLeaf, patient bool, err error) {
+	g.mu.RLock()
+	evicted := g.mu.index.Settled.Missing(0, allBlocks)
+	g.mu.RUnlock()
+	for _, l := range evicted {
+		buf, err := g.store.pager.parts.read(l.At, mayWait)
+		switch {
+		case err == nil:
+			g.mu.Lock()
+			if _, failed := g.mu.unreadable[l.No]; failed { // the error has passed; do not rely on that
+				g.mu.index.Settled.Reload(l, buf.leaf)
+				g.mu.index.Settled.Unsave(l)
+				g.weighLocked()
+			}
+			g.mu.Unlock()
+			buf.release()
+		case isTransient(err):
+			return nil, false, err
+		case g.noteUnreadable(l, err):
+			damaged = append(damaged, damagedLeaf{Stored: l, certain: block.KindOf(err) == block.Corrupt})
+		}
+	}
+	now := g.store.cfg.Clock.Now()
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for i := range damaged {
+		u := g.mu.unreadable[damaged[i].No]
+		damaged[i].attempts, patient = u.attempts, patient || now.Sub(u.since) < leafPatience
+	}
+	return damaged, patient, nil
+}
+
+// replaceLeaves replaces the damaged leaves with the encodings in leaves, and marks the blocks of
+// those that have none as lost. It returns false if the counts of blocks contradict the encodings.
+// Checking that needs all the segment's other leaves in memory. Error kinds: any from readLeaf.
+func (g *Segment) replaceLeaves(damaged []damagedLeaf, leaves map[int][]byte) (done bool, err error) {
+	s, t := g.store, &g.mu.index.Settled
+	isDamaged := make(map[blockmap.Stored]bool, len(damaged))
+	for _, d := range damaged {
+		isDamaged[d.Stored] = true
+	}
+	use, lost := make(map[int][]byte), 0
+	others := func() []blockmap.Stored {
+		return slices.DeleteFunc(t.Missing(0, allBlocks), func(l blockmap.Stored) bool { return isDamaged[l] })
+	}
+	err = g.load(others, mayWait, func() error {
+		for _, l := range t.Missing(0, allBlocks) {
+			if use[l.No] = leaves[l.No]; leaves[l.No] == nil {
+				lost++
+			}
+		}
+		if done = t.Rebuild(use); done && lost > 0 {
+			gone := map[format.FileSeq]bool{blockmap.LostFile: true}
+			maps.Copy(gone, g.mu.gone)
+			g.mu.gone = gone
+		}
+		return nil
+	})
+	switch {
+	case !done:
+	case lost == 0:
+		s.cfg.Logger.Info("rebuilt a damaged part of the index from the log", "segment", g.id, "leaves", len(use))
+	default:
+		s.cfg.Logger.Error("a part of the index is lost; its blocks must be fetched from another copy", "segment", g.id, "blocks", lost*leafBlocks)
+		g.noteLost()
+		s.cfg.Observer.Corrupt(damageOf(damaged[0].At))
+	}
+	return done, err
+}
+
+// leafScan collects the records of some leaves of a segment from the log, as rebuild does for all.
+type leafScan struct {
+	seg     format.SegIndex
+	wanted  []int // ascending
+	settled settledPart
+	// current collects the leaves as of the floor. saved omits the blocks in journaled, which makes it
+	// equal to the saved leaves unless those were since trimmed or their files freed.
+	current, saved index.Drafts
+	journaled      map[blockmap.Location]bool
+	freed          freedFiles
+	// doubtful is set if the log may not determine the leaves: it is damaged, or the segment has copied
+	// blocks from peers.
+	doubtful bool
+}
+
+// leavesFromLog rebuilds the damaged leaves from the log. proven has those that match their saved
+// checksums. current has all of them as of the floor, or is nil if the log may not determine them.
+// Error kinds: Unavailable, Closed.
+func (s *Store) leavesFromLog(g *Segment, damaged []damagedLeaf, stop <-chan struct{}) (proven, current map[int][]byte, err error) {
+	scan := leafScan{seg: g.idx, settled: settledPartOf(g), doubtful: g.mayLackRecords(), journaled: map[blockmap.Location]bool{}, freed: newFreed()}
+	g.mu.RLock()
+	for _, d := range damaged {
+		scan.wanted = append(scan.wanted, d.No)
+		for _, to := range g.mu.index.Settled.Journaled(d.No) {
+			scan.journaled[to] = true
+		}
+	}
+	g.mu.RUnlock()
+	if err := scan.run(s, stop); err != nil {
+		return nil, nil, err
+	}
+	var now, saved blockmap.Settled
+	scan.current.Settle(&now, scan.settled.floor)
+	scan.saved.Settle(&saved, scan.settled.floor)
+	proven, current = make(map[int][]byte), make(map[int][]byte)
+	for _, d := range damaged {
+		p := make([]byte, ckpt.LeafSize)
+		if saved.EncodeLeaf(d.No, p) == d.At.Sum {
+			proven[d.No] = p
+		} else {
+			now.EncodeLeaf(d.No, p)
+		}
+		current[d.No] = p
+	}
+	if scan.doubtful {
+		current = nil
+	}
+	return proven, current, nil
+}
+
+// run reads the hot log and then the cold log, and checks that no file is missing unless it was freed.
+func (c *leafScan) run(s *Store, stop <-chan struct{}) error {
+	files := s.files.Load()
+	var found []foundFile
+	for _, kind := range []format.FileKind{format.Hot, format.Cold} {
+		for _, f := range files.all {
+			if stopped(stop) {
+				return errStopped
+			}
+			if f.header.Kind != kind {
+				continue
+			}
+			lost, err := s.eachRecord(f, func() {}, c.add)
+			if err != nil {
+				return err
+			}
+			c.doubtful, found = c.doubtful || len(lost) > 0, append(found, foundFile{seq: f.header.Seq})
+		}
+	}
+	vanished := func(f format.FileSeq) bool { return f != 0 && files.find(f) == nil && !c.freed.files[f] }
+	c.doubtful = c.doubtful || slices.ContainsFunc(files.named, vanished) || c.freed.missing(found) > 0
+	return nil
+}
+
+// mayLackRecords reports whether the log is known to have lost something that g may have needed.
+func (g *Segment) mayLackRecords() bool {
+	damage := g.store.Damage()
+	if len(damage) == MaxDamages || slices.ContainsFunc(damage, func(d Damage) bool {
+		return d.Kind == DamageBatch || d.Kind == DamageTail || d.Kind == DamageFile || d.Kind == DamageOrphan
+	}) {
+		return true
+	}
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return g.mu.health.declared || g.mu.index.HasSettledIn(blockmap.LostFile)
+}
+
+func (c *leafScan) add(r format.Logged, at format.Location) error {
+	d := r.Desc
+	if d.Type == format.TypeFree {
+		c.freed.add(d)
+	}
+	if d.Seg != c.seg {
+		return nil
+	}
+	copied := d.Type == format.TypeCopy || d.Type == format.TypeReloc && d.Prev == d.LSN
+	c.doubtful = c.doubtful || copied || d.Type == format.TypeHydrate
+	if !c.settled.has(d.LSN) || len(r.Sums) == 0 && !d.Wipes() && !copied || d.Type == format.TypeConfig {
+		return nil
+	}
+	flags := format.LocZero
+	if d.Type == format.TypeTrim || copied && d.Flags&format.FlagHole != 0 {
+		flags = format.LocTrim
+	}
+	first, end := int(d.Block), int(d.Block)+int(d.Count)
+	from, _ := slices.BinarySearch(c.wanted, first/leafBlocks)
+	for _, no := range c.wanted[from:] {
+		low, high := max(first, no*leafBlocks), min(end, (no+1)*leafBlocks)
+		if low >= high {
+			break
+		}
+		if len(r.Sums) == 0 {
+			c.current.Wipe(block.Index(low), block.Count(high-low), flags, d.LSN)
+			c.saved.Wipe(block.Index(low), block.Count(high-low), flags, d.LSN)
+			continue
+		}
+		for i := low - first; i < high-first; i++ {
+			addToDrafts(&c.current, r, i, at.Plus(i))
+			if !c.journaled[at.Plus(i).Packed()] {
+				addToDrafts(&c.saved, r, i, at.Plus(i))
+			}
+		}
+	}
+	return nil
+}
+
+// addToDrafts adds block i of r, which is stored at l.
+func addToDrafts(t *index.Drafts, r format.Logged, i int, l format.Location) {
+	if d, b := r.Desc, block.Index(r.Desc.Block)+block.Index(i); d.Type == format.TypeReloc {
+		t.Moved(b, d.LSN, l, r.Sums[i])
+	} else {
+		t.Data(b, d.LSN, l, r.Sums[i], format.Location{})
+	}
+}

@@ -1,0 +1,252 @@
+package logstore
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
+	"github.com/sextantdisk/sextant/internal/vfs/memfs"
+	"github.com/sextantdisk/sextant/logstore/ckpt"
+	"github.com/sextantdisk/sextant/logstore/format"
+)
+
+// scrubLeaves verifies all saved leaves, and returns the number of damaged ones.
+func scrubLeaves(t testing.TB, s *Store) int {
+	t.Helper()
+	var out Scrubbed
+	for out.Next.Segment != allSegments {
+		must(t, s.scrubLeaves(&out, 2))
+	}
+	return out.Found
+}
+
+// leafFixture is a store with three leaves, which are saved and evicted. Tests damage the second.
+type leafFixture struct {
+	*pagedWriter
+	disk   *memfs.FS
+	faults *faultfs.FS
+	clock  *clock.Fake
+	store  *Store
+}
+
+func newLeafFixture(t *testing.T) *leafFixture {
+	f := &leafFixture{disk: memfs.New(0), clock: clock.NewFake(time.Time{})}
+	f.faults = faultfs.Wrap(f.disk)
+	cfg := paged(1)
+	cfg.Clock = f.clock
+	f.store = open(t, f.faults, cfg)
+	f.pagedWriter = newPagedWriter(t, create(t, f.store, 1))
+	for i := range 9 {
+		f.write(block.Index(i%3*leafBlocks+i), 8)
+	}
+	f.trim(leafBlocks+2, 2)
+	f.save()
+	return f
+}
+
+func (f *leafFixture) save() {
+	checkpoint(f.t, f.store)
+	f.store.pager.step()
+}
+
+func (f *leafFixture) damage() {
+	at := f.g.mu.index.Settled.SavedFrom(1, 1)[0].At
+	f.disk.Damage("/store/"+ckpt.LeavesName(ckpt.Generation(at.Part)), int(at.At)*ckpt.LeafSize+8*4+4, 1) // the page of block 4
+}
+
+// copied makes the log insufficient for the second leaf, as if it had been copied from a peer: it
+// marks the segment as hydrated, and trims a block of the saved leaf.
+func (f *leafFixture) copied() {
+	must(f.t, f.store.cleaner.cold.add(item{seg: f.g, d: format.Descriptor{Seg: f.g.idx, Type: format.TypeHydrate}}))
+	must(f.t, f.store.cleaner.cold.flush())
+	f.trim(leafBlocks+10, 1)
+}
+
+func (f *leafFixture) read(b block.Index) error {
+	return f.g.ReadAt(f.last, b, 1, &ReadResult{Buf: make([]byte, block.Size)})
+}
+
+// reopen checks the store before and after a checkpoint and a power cut.
+func (f *leafFixture) reopen() {
+	f.t.Helper()
+	f.check()
+	checkLedger(f.t, f.store)
+	f.save()
+	s := open(f.t, f.disk.CrashClone(rng(1), 0), paged(1))
+	f.g = segment(f.t, s, 1)
+	f.check()
+	checkLedger(f.t, s)
+	if n := scrubLeaves(f.t, s); n != 0 || len(f.g.Bad()) != 0 {
+		f.t.Errorf("%d leaves and %d blocks are still damaged", n, len(f.g.Bad()))
+	}
+}
+
+// peerRuns returns the second leaf as a peer with the same history would send it now.
+func (f *leafFixture) peerRuns() (runs []CopyRun) {
+	for b := block.Index(leafBlocks); b < 2*leafBlocks; b++ {
+		run := CopyRun{Block: b, Count: 1, Kind: RunHole, Cut: f.last, MaxLSN: f.last}
+		if l := f.want[b]; l != 0 {
+			r := write(l, 0, b, 1)
+			run.Kind, run.Sums, run.Payload = RunData, r.Sums, r.Payload
+		}
+		runs = append(runs, run)
+	}
+	return runs
+}
+
+func TestDamagedLeafInMemoryIsSavedAgain(t *testing.T) {
+	f := newLeafFixture(t)
+	f.store.cfg.IndexCache = block.MiB
+	f.store.pager.step()
+	f.check()
+	f.damage()
+	found := 0
+	for r := (Scrubbed{}); !r.Done; found += r.Found {
+		var err error
+		r, err = f.store.Scrub(r.Next, f.store.ScrubEnd(), block.MiB)
+		must(t, err)
+	}
+	if found != 1 || !f.store.ckpt.wanted() {
+		t.Fatalf("the scrub found %d damaged leaves, want 1, and a checkpoint to be requested", found)
+	}
+	f.reopen()
+}
+
+func TestDamagedLeafIsRebuiltFromTheLog(t *testing.T) {
+	f := newLeafFixture(t)
+	_, err := f.store.cleaner.clean(f.store.files.Load().all[0], nil)
+	must(t, err)
+	freeAll(t, f.store)
+	f.save()
+	f.damage()
+	f.write(leafBlocks+5, 1)
+	wantKind(t, f.read(leafBlocks+4), block.Corrupt)
+	must(t, f.read(0))
+	if n := f.g.State().UnreadableBlocks; n != leafBlocks {
+		t.Errorf("%d blocks are reported as unreadable, want the whole leaf", n)
+	}
+	if err := f.store.ckpt.takeNow(); !isLeafError(err) {
+		t.Fatalf("a checkpoint that needs the damaged leaf returned %v", err)
+	}
+	f.store.cleaner.step(nil)
+	f.reopen()
+}
+
+// The saved checksum proves a rebuilt leaf right even if the log could not.
+func TestDamagedLeafOfCopiedSegmentIsRebuiltByItsChecksum(t *testing.T) {
+	f := newLeafFixture(t)
+	f.copied()
+	f.save()
+	f.damage()
+	f.write(leafBlocks+5, 1)
+	scrubLeaves(t, f.store)
+	f.store.cleaner.step(nil)
+	f.reopen()
+}
+
+// A log that has silently lost a trim would bring old data back. The gap between its files shows
+// that, even if a later write makes the counts of blocks fit. If the file was freed by mistake, the
+// counts do.
+func TestDamagedLeafIsNotRebuiltFromAnIncompleteLog(t *testing.T) {
+	for _, freed := range []bool{false, true} {
+		f := newLeafFixture(t)
+		for len(f.store.files.Load().all) < 5 {
+			f.write(0, 8)
+		}
+		f.trim(leafBlocks+4, 1)
+		holder := f.store.hot.head.file
+		for f.store.hot.head.file == holder {
+			f.write(0, 8)
+		}
+		f.write(0, 8)
+		f.save()
+		if freed {
+			must(t, f.store.logInternal(nil, &internalRecord{d: format.Descriptor{Type: format.TypeFree, Block: uint32(holder.header.Seq)}}))
+		} else {
+			f.write(leafBlocks+5, 1)
+		}
+		f.store.removeFile(holder)
+		must(t, holder.unpin())
+		f.damage()
+		scrubLeaves(t, f.store)
+		f.store.cleaner.rebuildLeaves(nil)
+		wantKind(t, f.read(leafBlocks+4), block.Corrupt)
+	}
+}
+
+func TestDamagedLeafIsRefilledFromAPeer(t *testing.T) {
+	f := newLeafFixture(t)
+	f.write(leafBlocks+4, 1)
+	outdated := f.peerRuns()
+	f.write(leafBlocks+4, 1)
+	f.save()
+	f.copied()
+	f.damage()
+	scrubLeaves(t, f.store)
+	f.store.cleaner.step(nil)
+	wantKind(t, f.read(leafBlocks+4), block.Corrupt)
+	must(t, f.read(leafBlocks+10))
+	f.save()
+
+	f.disk = f.disk.CrashClone(rng(1), 0)
+	f.store = open(t, f.disk, paged(1))
+	f.g = segment(t, f.store, 1)
+	must(t, f.g.SetFloor(f.last))
+	if bad := f.g.Bad(); len(bad) != leafBlocks-1 || !bad[0].Unindexed {
+		t.Fatalf("after a restart, %d blocks are damaged, want all of the leaf but the one in its journal", len(bad))
+	}
+	_, err := f.g.Refill(outdated)
+	wantKind(t, err, block.Stale)
+	ahead := f.peerRuns()
+	ahead[0].Cut++
+	_, err = f.g.Refill(ahead)
+	wantKind(t, err, block.Behind)
+	n, err := f.g.Refill(f.peerRuns())
+	if must(t, err); n != leafBlocks-1 {
+		t.Errorf("Refill repaired %d blocks, want %d", n, leafBlocks-1)
+	}
+	f.reopen()
+}
+
+// Read errors may pass, so they cost no data until they have lasted for leafPatience.
+func TestDamagedLeafIsGivenUpOnlyAfterLastingErrors(t *testing.T) {
+	for _, lasts := range []time.Duration{leafPatience - leafRetry, leafPatience} {
+		f := newLeafFixture(t)
+		f.copied()
+		end := f.faults.Add(faultfs.Rule{Ops: faultfs.Read, Pattern: format.LeavesPrefix + "*", Err: syscall.EIO})
+		wantKind(t, f.read(leafBlocks+4), block.Corrupt)
+		for waited := time.Duration(0); waited <= lasts; waited += leafRetry {
+			f.store.cleaner.step(nil)
+			f.clock.Advance(leafRetry)
+		}
+		end()
+		f.store.cleaner.step(nil)
+		if lasts < leafPatience {
+			f.reopen()
+		} else {
+			wantKind(t, f.read(leafBlocks+4), block.Corrupt)
+			must(t, f.read(0))
+		}
+	}
+}
+
+// A record that was sent twice is in the log twice, but the index has only followed the first copy.
+func TestDamagedLeafIsRebuiltDespiteADuplicateRecord(t *testing.T) {
+	f := newLeafFixture(t)
+	r, holder := write(f.next(), f.last, leafBlocks+4, 1), f.store.hot.head.file
+	for f.store.hot.head.file == holder {
+		put(t, f.g, r)
+	}
+	f.log(r)
+	_, err := f.store.cleaner.clean(holder, nil)
+	must(t, err)
+	freeAll(t, f.store)
+	f.save()
+	f.damage()
+	scrubLeaves(t, f.store)
+	f.store.cleaner.step(nil)
+	f.reopen()
+}
