@@ -220,7 +220,7 @@ func (h *Handle) Limit(n block.ByteCount, w Waiter) bool {
 	if wait == 0 {
 		return true
 	}
-	h.Kick() // do not delay the requests that are already batched
+	h.beforeWait()
 	for ; wait > 0; wait = l.take(n) {
 		<-l.clock.After(min(wait, disconnectPollInterval))
 		err := h.v.ended()

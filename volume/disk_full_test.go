@@ -89,3 +89,21 @@ func TestT29OverwritesSucceedOnFullDisks(t *testing.T) {
 		}
 	}
 }
+
+// TestD12DisconnectDuringOverwriteCheck covers a write to full disks, which waits for a segment to say
+// whether its blocks exist. Its client disconnects, so it must not replace acknowledged data.
+func TestD12DisconnectDuringOverwriteCheck(t *testing.T) {
+	s := newSystem(t)
+	s.limitCapacity(20 * block.MiB)
+	s.meta.volume.Geometry = block.Geometry{Size: 64 * block.MiB, PGSize: 32 * block.MiB}
+	g := s.open()
+	g.fillUp(30 * block.MiB)
+	g.write(0, fill('n', block.Size))
+	dead, buf := newTestWaiter(), buffer(fill('o', block.Size))
+	defer buf.Release()
+	dead.gone.Store(true) // the gateway looks only after a wait
+	g.h.Write(0, buf, dead)
+	g.h.Kick()
+	dead.wantDropped(t, "an overwrite")
+	g.wantBytes(0, fill('n', block.Size))
+}

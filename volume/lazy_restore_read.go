@@ -318,6 +318,7 @@ func (p *multiPart) begin(part func(h *Handle)) {
 		return
 	}
 	p.inFlight++
+	p.h.waited = true
 	part(p.h)
 	p.h.Kick()
 }

@@ -10,15 +10,3 @@ func (t *Tap) PauseWrites() (resume func()) {
 		close(resumed)
 	}
 }
-
-// awaitResume waits for the end of a pause. If the client has disconnected by then, it passes an
-// error to w and returns false (D12).
-func (h *Handle) awaitResume(resumed <-chan struct{}, w Waiter) bool {
-	h.Kick() // do not delay the requests that are already batched
-	<-resumed
-	if disconnected(w) {
-		h.reject(w, errDisconnected)
-		return false
-	}
-	return true
-}

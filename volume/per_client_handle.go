@@ -17,6 +17,7 @@ type Handle struct {
 	client *AdmittedClient // its client; nil for the gateway's own requests
 	b      outbox
 	dirty  []*group // groups with records that are issued but not yet sent
+	waited bool     // a request has blocked since the last change began (D12)
 }
 
 // NewHandle returns a handle that belongs to no client.
@@ -32,16 +33,28 @@ func (h *Handle) Kick() {
 	h.b.run()
 }
 
+// beforeWait must be called before a request blocks. It sends the batched requests, so that they do
+// not wait too, and has the next change check its connection (D12).
+func (h *Handle) beforeWait() {
+	h.Kick()
+	h.waited = true
+}
+
 // mayWrite blocks a client's first write, zero or trim until the metadata service knows that the client
 // writes (A12), and any of them during a pause (K56). On error it passes the error to w and returns false.
 func (h *Handle) mayWrite(w Waiter) bool {
-	if resumed := h.v.writesPaused.Load(); resumed != nil && !h.awaitResume(*resumed, w) {
-		return false
+	if resumed := h.v.writesPaused.Load(); resumed != nil {
+		h.beforeWait()
+		<-*resumed
 	}
 	if h.client == nil || h.client.writes {
 		return true
 	}
 	h.Kick() // send the batched requests before blocking
+	if h.waited && disconnected(w) {
+		h.reject(w, errDisconnected) // it must not take other clients' right to reconnect
+		return false
+	}
 	if err := h.client.beginWriting(w); err != nil {
 		h.reject(w, err)
 		return false
@@ -71,13 +84,16 @@ func (h *Handle) begin(off block.Offset, n, blocks block.ByteCount, w Waiter) *w
 	}
 	bytes := blocks + opBytes
 	if !v.pending.try(bytes) {
-		h.Kick() // send the batched requests, because we are about to wait for them
+		h.beforeWait()
 		if !v.pending.wait(bytes, func() bool { return disconnected(w) }) {
 			h.reject(w, cmp.Or(v.ended(), errDisconnected))
 			return nil
 		}
 	}
-	return v.newWriteOp(w, bytes)
+	o := v.newWriteOp(w, bytes)
+	o.waited.Store(h.waited)
+	h.waited = false
+	return o
 }
 
 func (v *Volume) check(off block.Offset, n block.ByteCount) error {
@@ -180,10 +196,8 @@ func (h *Handle) afterPlacing(o *writeOp, i block.PGIndex, f func(b *outbox, g *
 // group. The callback calls f to issue the part of o that lies in that group.
 func (o *writeOp) afterPlacement(f func(b *outbox, g *group)) placedFunc {
 	return func(b *outbox, g *group, err error) {
-		if err == nil && disconnected(o.waiter) {
-			err = errDisconnected
-		}
 		if err == nil {
+			o.waited.Store(true)
 			f(b, g)
 			g.step(b, pg.Input{Kind: pg.Collect})
 		}

@@ -28,7 +28,7 @@ type edit struct {
 }
 
 func (g *group) newEdit(o *writeOp, b block.Index, at, n int, with []byte, buf *slab.Buffer) *edit {
-	e := &edit{g: g, op: o, at: at, data: with, n: n, buf: buf}
+	e := &edit{g: g, op: o, at: at, data: with, n: n, buf: buf, waited: o.waited.Load()}
 	e.Item = rmw.Item{Block: b, Count: 1, Owner: e}
 	return e
 }
@@ -50,6 +50,7 @@ func (g *group) waitLocked(o *writeOp, c change) {
 	if c.buf != nil {
 		c.buf.Retain()
 	}
+	c.prompt = false
 	q := &queuedChange{op: o, change: c}
 	q.Item = rmw.Item{Block: c.block, Count: c.count, Began: g.v.now(), Owner: q}
 	g.mu.rmw.Wait(&q.Item)
@@ -152,9 +153,6 @@ func (e *edit) pieceDone(_ *outbox, err error) { e.g.readDone(&e.Item, err) }
 // resumeLocked modifies the block that was read and writes it back.
 func (e *edit) resumeLocked(b *outbox, err error) {
 	g := e.g
-	if err == nil && (e.waited || g.v.now()-e.Began > maxPromptEdit) && disconnected(e.op.waiter) {
-		err = errDisconnected
-	}
 	if err != nil {
 		e.end(b, err)
 		return
@@ -169,6 +167,7 @@ func (e *edit) resumeLocked(b *outbox, err error) {
 		typ: wire.RecordWrite, block: e.Block, count: 1, data: image, cipherMeta: g.v.encryptor.encrypt(g.index,
 			e.Block, image), // one block is quick to encrypt
 		buf: e.image, checked: true, overwrites: g.fitsLocked(e.oldRuns, 1),
+		prompt: !e.waited && g.v.now()-e.Began <= maxPromptEdit,
 	})
 	e.release()
 }
@@ -186,7 +185,7 @@ func (g *group) runQueueLocked(b *outbox) {
 		case rmwOp:
 			g.startRMWLocked(b, i)
 		case *queuedChange:
-			g.issueDelayedLocked(b, w.op, w.change)
+			g.recordLocked(b, w.op, w.change)
 			releaseBuffer(w.change.buf)
 		}
 	}

@@ -20,6 +20,7 @@ type writeOp struct {
 	waiter Waiter
 	bytes  block.ByteCount // bytes admitted
 	left   atomic.Int32    // unfinished pieces, plus one while pieces are being created
+	waited atomic.Bool     // the request had to wait before it reached a group
 
 	mu struct {
 		sync.Mutex
@@ -33,6 +34,7 @@ func (v *Volume) newWriteOp(w Waiter, bytes block.ByteCount) *writeOp {
 	o := writeOps.Get().(*writeOp)
 	o.v, o.waiter, o.bytes = v, w, bytes
 	o.left.Store(1)
+	o.waited.Store(false)
 	return o
 }
 
@@ -64,6 +66,9 @@ type change struct {
 	// checked is true once it is known whether the target blocks are already allocated. overwrites is
 	// true if the write may proceed even on full disks, as when it only replaces allocated blocks.
 	checked, overwrites bool
+	// prompt is true if the change has not waited since it was received. Any other change checks that
+	// its client is still connected (D12), so a new kind of wait is safe by default.
+	prompt bool
 }
 
 // issue passes a write, zero or trim to the group's state machine, after any partial-block writes
@@ -72,6 +77,7 @@ type change struct {
 func (g *group) issue(b *outbox, o *writeOp, c change) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	c.prompt = !o.waited.Load()
 	g.issueLocked(b, o, c)
 }
 
@@ -106,7 +112,7 @@ func (g *group) recordLocked(b *outbox, o *writeOp, c change) {
 	err := g.v.ended()
 	switch {
 	case err != nil:
-	case o.waiter.Cut():
+	case o.waiter.Cut(), !c.prompt && disconnected(o.waiter):
 		err = errDisconnected
 	case g.v.encryptor != nil && c.typ == wire.RecordWrite && len(c.cipherMeta) != int(c.count):
 		err = block.Errorf(block.Unknown, "volume %s: the write at block %d of group %v was not encrypted, so it is not sent", g.v.info.Name, c.block, g.index)
@@ -154,10 +160,11 @@ func isZero(p []byte) bool {
 	return true
 }
 
-// A change may wait before it gets an LSN: for admission, for its group to be placed or opened, or for
-// a read-modify-write. If its client disconnects meanwhile, it must not take effect, because the client
-// may have reconnected and written the same blocks again (D12). Only a change that has waited checks
-// the connection, because that costs a system call.
+// A change may wait before it gets an LSN: for admission, for its group to be placed or opened, for a
+// read-modify-write, or for the overwrite check on full disks. If its client disconnects meanwhile, it
+// must not take effect, because the client may have reconnected and written the same blocks again (D12).
+// recordLocked checks that under the lock that orders the records. It skips prompt changes, because the
+// check costs a system call. Long waits also poll the connection, but only to end early.
 
 // errDisconnected fails a change whose client has disconnected. No client ever receives it.
 var errDisconnected = block.Errorf(block.Closed, "the request was dropped because its client disconnected while it waited")
@@ -165,15 +172,6 @@ var errDisconnected = block.Errorf(block.Closed, "the request was dropped becaus
 // disconnected reports whether the client of a change has disconnected. It may be called with locks
 // held.
 func disconnected(w Waiter) bool { return w.HungUp() && !mutant.On(mutant.DeadConnectionWrites) }
-
-// issueDelayedLocked issues a change that had to wait, unless its client has disconnected.
-func (g *group) issueDelayedLocked(b *outbox, o *writeOp, c change) {
-	if disconnected(o.waiter) {
-		o.pieceDone(b, errDisconnected)
-		return
-	}
-	g.recordLocked(b, o, c)
-}
 
 // timedOutWrites accounts for a volume's records that timed out before they reached a write quorum.
 // Their clients have received an error, but the records are kept because they may still commit
