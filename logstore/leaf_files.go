@@ -166,6 +166,22 @@ func (lf *leafFiles) read(at blockmap.Saved, how leafRead) (leafBuffer, error) {
 	return leafBuffer{}, err
 }
 
+// readDamaged returns the bytes of a leaf without verifying them, or nil if they cannot be read.
+func (lf *leafFiles) readDamaged(at blockmap.Saved) []byte {
+	f := lf.open(at)
+	if f == nil {
+		return nil
+	}
+	defer f.use.RUnlock()
+	page, skip := leafOffset(at)
+	buf := slab.Get(leafPages)
+	defer buf.Release()
+	if _, err := f.reader.ReadAt(buf.Bytes(), page); err != nil {
+		return nil
+	}
+	return slices.Clone(buf.Bytes()[skip : skip+ckpt.LeafSize])
+}
+
 // readError explains why a leaf is unusable. err is the result of reading it.
 func (f *leafFile) readError(at blockmap.Saved, err error) error {
 	switch {

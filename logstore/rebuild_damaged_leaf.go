@@ -245,25 +245,27 @@ type leafScan struct {
 	seg     format.SegIndex
 	wanted  []int // ascending
 	settled settledPart
-	// current collects the leaves as of the floor. saved omits the blocks in journaled, which makes it
-	// equal to the saved leaves unless those were since trimmed or their files freed.
+	history map[int]blockmap.History
+	// current collects the leaves as of the floor. saved omits the records that settled after the
+	// leaves were saved, and the blocks in journaled.
 	current, saved index.Drafts
 	journaled      map[blockmap.Location]bool
 	freed          freedFiles
-	// doubtful is set if the log may not determine the leaves: it is damaged, or the segment has copied
+	// The log alone may not determine the leaves if it is incomplete, or if the segment has copied
 	// blocks from peers.
-	doubtful bool
+	incomplete, copied bool
 }
 
-// leavesFromLog rebuilds the damaged leaves from the log. proven has those that match their saved
-// checksums. current has all of them as of the floor, or is nil if the log may not determine them.
+// leavesFromLog rebuilds the damaged leaves from the log. proven has those that the checkpoint
+// confirms. current has all of them as of the floor, or is nil if the log may not determine them.
 // Error kinds: Unavailable, Closed.
 func (s *Store) leavesFromLog(g *Segment, damaged []damagedLeaf, stop <-chan struct{}) (proven, current map[int][]byte, err error) {
-	scan := leafScan{seg: g.idx, settled: settledPartOf(g), doubtful: g.mayLackRecords(), journaled: map[blockmap.Location]bool{}, freed: newFreed()}
+	scan := leafScan{seg: g.idx, settled: settledPartOf(g), incomplete: g.mayLackRecords(), freed: newFreed(),
+		history: map[int]blockmap.History{}, journaled: map[blockmap.Location]bool{}}
 	g.mu.RLock()
 	for _, d := range damaged {
-		scan.wanted = append(scan.wanted, d.No)
-		for _, to := range g.mu.index.Settled.Journaled(d.No) {
+		scan.wanted, scan.history[d.No] = append(scan.wanted, d.No), g.mu.index.Settled.History(d.No)
+		for _, to := range scan.history[d.No].Written() {
 			scan.journaled[to] = true
 		}
 	}
@@ -277,17 +279,35 @@ func (s *Store) leavesFromLog(g *Segment, damaged []damagedLeaf, stop <-chan str
 	proven, current = make(map[int][]byte), make(map[int][]byte)
 	for _, d := range damaged {
 		p := make([]byte, ckpt.LeafSize)
-		if saved.EncodeLeaf(d.No, p) == d.At.Sum {
-			proven[d.No] = p
-		} else {
+		confirmed := saved.EncodeLeaf(d.No, p) == d.At.Sum
+		if !confirmed {
 			now.EncodeLeaf(d.No, p)
+			confirmed = scan.confirm(d.Stored, p, s.pager.parts.readDamaged(d.At))
 		}
-		current[d.No] = p
+		if current[d.No] = p; confirmed {
+			proven[d.No] = p
+		}
 	}
-	if scan.doubtful {
+	if scan.incomplete || scan.copied {
 		current = nil
 	}
 	return proven, current, nil
+}
+
+// confirm reports whether the bytes of the damaged leaf l confirm p, the leaf as of the floor. They do
+// if the two together give the saved checksum; p then becomes the saved leaf. They also do if the log is
+// complete, and all the damage is in entries that no longer matter.
+func (c *leafScan) confirm(l blockmap.Stored, p, damaged []byte) bool {
+	if damaged == nil {
+		return false
+	}
+	joined := slices.Clone(p)
+	agreed := c.history[l.No].Complete(joined, damaged)
+	if block.Checksum(joined) == l.At.Sum {
+		copy(p, joined)
+		return true
+	}
+	return agreed && !c.incomplete
 }
 
 // run reads the hot log and then the cold log, and checks that no file is missing unless it was freed.
@@ -306,11 +326,11 @@ func (c *leafScan) run(s *Store, stop <-chan struct{}) error {
 			if err != nil {
 				return err
 			}
-			c.doubtful, found = c.doubtful || len(lost) > 0, append(found, foundFile{seq: f.header.Seq})
+			c.incomplete, found = c.incomplete || len(lost) > 0, append(found, foundFile{seq: f.header.Seq})
 		}
 	}
 	vanished := func(f format.FileSeq) bool { return f != 0 && files.find(f) == nil && !c.freed.files[f] }
-	c.doubtful = c.doubtful || slices.ContainsFunc(files.named, vanished) || c.freed.missing(found) > 0
+	c.incomplete = c.incomplete || slices.ContainsFunc(files.named, vanished) || c.freed.missing(found) > 0
 	return nil
 }
 
@@ -336,7 +356,7 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 		return
 	}
 	copied := d.Type == format.TypeCopy || d.Type == format.TypeReloc && d.Prev == d.LSN
-	c.doubtful = c.doubtful || copied || d.Type == format.TypeHydrate
+	c.copied = c.copied || copied || d.Type == format.TypeHydrate
 	if !c.settled.has(d.LSN) || len(r.Sums) == 0 && !d.Wipes() && !copied || d.Type == format.TypeConfig {
 		return
 	}
@@ -351,14 +371,19 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 		if low >= high {
 			break
 		}
+		// A moved or copied block does not carry the LSN of its write.
+		last := c.history[no].SavedLSN
+		inSaved := last == 0 || d.LSN <= last || copied || d.Type == format.TypeReloc
 		if len(r.Sums) == 0 {
 			c.current.Wipe(block.Index(low), block.Count(high-low), flags, d.LSN)
-			c.saved.Wipe(block.Index(low), block.Count(high-low), flags, d.LSN)
+			if inSaved {
+				c.saved.Wipe(block.Index(low), block.Count(high-low), flags, d.LSN)
+			}
 			continue
 		}
 		for i := low - first; i < high-first; i++ {
 			addToDrafts(&c.current, r, i, at.Plus(i))
-			if !c.journaled[at.Plus(i).Packed()] {
+			if inSaved && !c.journaled[at.Plus(i).Packed()] {
 				addToDrafts(&c.saved, r, i, at.Plus(i))
 			}
 		}

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
@@ -54,16 +55,27 @@ func (f *leafFixture) save() {
 	f.store.pager.step()
 }
 
-func (f *leafFixture) damage() {
+func (f *leafFixture) damage() { f.damageAt(8*4 + 4) } // the page of block 4
+
+func (f *leafFixture) damageAt(offset int) {
 	at := f.g.mu.index.Settled.SavedFrom(1, 1)[0].At
-	f.disk.Damage("/store/"+ckpt.LeavesName(ckpt.Generation(at.Part)), int(at.At)*ckpt.LeafSize+8*4+4, 1) // the page of block 4
+	f.disk.Damage("/store/"+ckpt.LeavesName(ckpt.Generation(at.Part)), int(at.At)*ckpt.LeafSize+offset, 1)
 }
 
-// copied makes the log insufficient for the second leaf, as if it had been copied from a peer: it
-// marks the segment as hydrated, and trims a block of the saved leaf.
-func (f *leafFixture) copied() {
+// hydrated marks the segment as one that has copied leaves from peers, so that its log alone proves
+// nothing.
+func (f *leafFixture) hydrated() {
 	must(f.t, f.store.cleaner.cold.add(item{seg: f.g, d: format.Descriptor{Seg: f.g.idx, Type: format.TypeHydrate}}))
 	must(f.t, f.store.cleaner.cold.flush())
+}
+
+// copied makes the log insufficient for the second leaf: it adds a copied hole that the index does not
+// have. It also trims a block of the saved leaf.
+func (f *leafFixture) copied() {
+	must(f.t, f.store.cleaner.cold.add(item{seg: f.g, d: format.Descriptor{
+		Seg: f.g.idx, Type: format.TypeCopy, Flags: format.FlagHole, Block: leafBlocks + 11, Count: 1, LSN: f.last, Prev: f.last,
+	}}))
+	f.hydrated()
 	f.trim(leafBlocks+10, 1)
 }
 
@@ -140,12 +152,66 @@ func TestDamagedLeafIsRebuiltFromTheLog(t *testing.T) {
 // The saved checksum proves a rebuilt leaf right even if the log could not.
 func TestDamagedLeafOfCopiedSegmentIsRebuiltByItsChecksum(t *testing.T) {
 	f := newLeafFixture(t)
-	f.copied()
+	f.hydrated()
+	f.trim(leafBlocks+10, 1)
 	f.save()
 	f.damage()
 	f.write(leafBlocks+5, 1)
 	scrubLeaves(t, f.store)
 	f.store.cleaner.step(nil)
+	f.reopen()
+}
+
+// While the log is intact, one wrong byte in a leaf costs no data, whatever has happened to the leaf
+// before or since it was saved. The segment has been moved, and has no peer.
+func TestOneWrongByteInALeafLosesNothing(t *testing.T) {
+	for seed := range uint64(200) {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			f, r := newLeafFixture(t), rng(seed)
+			f.hydrated()
+			change := func() {
+				switch b := block.Index(leafBlocks + r.IntN(16)); r.IntN(3) {
+				case 0:
+					f.write(b, 1)
+				case 1:
+					f.trim(b, 1)
+				default:
+					f.log(zero(f.next(), f.last, b, 1))
+				}
+			}
+			for range r.IntN(5) {
+				change()
+			}
+			f.save()
+			for range r.IntN(5) {
+				change()
+			}
+			if seed%2 == 0 {
+				_, err := f.store.cleaner.clean(f.store.files.Load().all[0], nil)
+				must(t, err)
+				freeAll(t, f.store)
+				f.store.pager.step()
+			}
+			f.damageAt([]int{r.IntN(16 * 8), leafBlocks*8 + r.IntN(16*4)}[r.IntN(2)])
+			if scrubLeaves(t, f.store) != 1 {
+				t.Fatal("the scrub did not find the damage")
+			}
+			f.store.cleaner.rebuildLeaves(nil)
+			f.reopen()
+		})
+	}
+}
+
+// The log alone rebuilds a leaf that was trimmed since it was saved, even if none of its bytes are left.
+func TestDestroyedLeafIsRebuiltDespiteALaterTrim(t *testing.T) {
+	f := newLeafFixture(t)
+	f.hydrated()
+	f.trim(leafBlocks+10, 1)
+	for i := range leafBlocks {
+		f.damageAt(8 * i)
+	}
+	scrubLeaves(t, f.store)
+	f.store.cleaner.rebuildLeaves(nil)
 	f.reopen()
 }
 

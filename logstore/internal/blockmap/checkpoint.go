@@ -77,7 +77,7 @@ func (t *Settled) Freeze(again func(Saved) bool, fn func(SavedLeaf, *Blocks)) {
 func (t *Settled) freeze(no int, l *leaf) *Blocks {
 	j := t.journals[no]
 	if j != nil {
-		j.frozen = len(j.changes)
+		j.frozen, j.frozenLSN = len(j.changes), l.maxLSN
 	}
 	switch {
 	case l.state == evicted && j != nil:
@@ -128,7 +128,7 @@ func (t *Settled) Keep(no int, at Saved) {
 		return
 	}
 	t.setChanges(j, slices.Clone(j.changes[j.frozen:]))
-	j.counted, j.frozen = j.counted-j.frozen, 0
+	j.counted, j.frozen, j.savedLSN = j.counted-j.frozen, 0, j.frozenLSN
 }
 
 // Spoil marks a leaf as dirty again, because the checkpoint that was writing it has failed. b is

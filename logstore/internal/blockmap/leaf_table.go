@@ -33,7 +33,7 @@ const (
 
 	countSize   = 8
 	changeSize  = 24
-	journalSize = 40 + 40 // with its map entries
+	journalSize = 64 + 40 // with its map entries
 )
 
 // maxPages is the number of pages in the largest protection group, of 64 GiB.

@@ -46,6 +46,8 @@ type journal struct {
 	// while the leaf was evicted, so both their old and their new blocks count as live.
 	counted int
 	frozen  int // how many changes the checkpoint in progress includes
+	// savedLSN is the maxLSN of the saved leaf, and frozenLSN that of the checkpoint in progress.
+	savedLSN, frozenLSN block.LSN
 }
 
 // maxJournal is the length at which the journal of a leaf in memory is dropped, and the leaf is
@@ -55,7 +57,7 @@ const maxJournal = 128
 func (j *journal) memory() int { return journalSize + cap(j.changes)*changeSize }
 
 // record marks leaf l as dirty before change c, and journals c if it should. It reports whether the
-// caller must apply c now, which it cannot if l is evicted.
+// caller must apply c now, which it cannot if l is evicted. l.maxLSN must not include c yet.
 func (t *Settled) record(no int, l *leaf, c change) (apply bool) {
 	t.markDirty(l)
 	if l.state == pinned {
@@ -71,7 +73,7 @@ func (t *Settled) record(no int, l *leaf, c change) (apply bool) {
 		if t.journals == nil {
 			t.journals, t.uncounted = map[int]*journal{}, map[int]bool{}
 		}
-		j = new(journal)
+		j = &journal{savedLSN: l.maxLSN, frozenLSN: l.maxLSN}
 		t.journals[no] = j
 		t.journaled += j.memory()
 	}
@@ -192,16 +194,6 @@ func (t *Settled) Uncounted() (leaves []Stored) {
 		leaves = append(leaves, Stored{no, t.table.find(no).saved})
 	}
 	return leaves
-}
-
-// Journaled returns the locations that a leaf's journal has written or moved blocks to.
-func (t *Settled) Journaled(no int) (to []Location) {
-	if j := t.journals[no]; j != nil {
-		for _, c := range j.changes {
-			to = append(to, c.to)
-		}
-	}
-	return to
 }
 
 // Evict frees at least want bytes by evicting leaves, except those for which spare returns true. It

@@ -1,8 +1,11 @@
 package blockmap
 
 import (
+	"bytes"
+	"encoding/binary"
 	"slices"
 
+	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/invariant"
 	"github.com/sextantdisk/sextant/internal/mutant"
 )
@@ -115,4 +118,51 @@ func lostLeaf() []byte {
 	p := make([]byte, LeafBytes)
 	b.Encode(p)
 	return p
+}
+
+// History is what has happened to an evicted leaf since it was saved.
+type History struct {
+	// SavedLSN is the LSN of the last change in the saved leaf, or 0 if that is unknown.
+	SavedLSN block.LSN
+	changes  []change
+}
+
+// History returns the history of an evicted leaf.
+func (t *Settled) History(no int) History {
+	if j := t.journals[no]; j != nil {
+		return History{j.savedLSN, j.changes}
+	}
+	return History{SavedLSN: t.MaxLSN(no)}
+}
+
+// Written returns the locations that blocks have been written or moved to.
+func (h History) Written() (to []Location) {
+	for _, c := range h.changes {
+		to = append(to, c.to)
+	}
+	return to
+}
+
+// Complete takes the encoding of a leaf as the log has it, and copies into it from the damaged leaf
+// what the log cannot tell: where the blocks were that have changed since, whose files may be freed,
+// and whether a block without data was zeroed or never written (see Wipe). It reports whether the two
+// agreed on all else.
+func (h History) Complete(logged, damaged []byte) (agreed bool) {
+	var changed [LeafBlocks]bool
+	for _, c := range h.changes {
+		for i := range max(1, c.count) {
+			changed[c.first+i] = true
+		}
+	}
+	empty := func(p []byte) bool { return !Location(binary.LittleEndian.Uint64(p)).Kind().HasData() }
+	for i := range LeafBlocks {
+		place, sum := i*8, LeafBlocks*8+i*4
+		if changed[i] || empty(logged[place:]) && empty(damaged[place:]) {
+			copy(logged[place:place+8], damaged[place:])
+		}
+		if changed[i] {
+			copy(logged[sum:sum+4], damaged[sum:])
+		}
+	}
+	return bytes.Equal(logged, damaged)
 }

@@ -156,9 +156,10 @@ func (t *Settled) Forget() {
 func (t *Settled) Set(b block.Index, p Location, sum block.Sum, lsn block.LSN) {
 	no, n := int(b/LeafBlocks), int(b%LeafBlocks)
 	l := t.table.make(no)
-	l.settled(lsn)
 	t.hold(p)
-	if !t.record(no, l, change{to: p, sum: sum, first: uint16(n)}) {
+	apply := t.record(no, l, change{to: p, sum: sum, first: uint16(n)})
+	l.settled(lsn)
+	if !apply {
 		return
 	}
 	i, found := search(l.blocks, n)
@@ -237,7 +238,6 @@ func (t *Settled) Wipe(first block.Index, n block.Count, k Kind, lsn block.LSN) 
 		next := min(end, (at/LeafBlocks+1)*LeafBlocks)
 		no, from, count := int(at/LeafBlocks), int(at%LeafBlocks), int(next-at)
 		l := t.table.make(no)
-		l.settled(lsn)
 		switch {
 		case count == LeafBlocks && l.state != evicted:
 			t.dropBlocks(l.blocks)
@@ -247,6 +247,7 @@ func (t *Settled) Wipe(first block.Index, n block.Count, k Kind, lsn block.LSN) 
 			t.wipePart(l, from, count, defaultStateOf(k))
 			t.shrink(no, l)
 		}
+		l.settled(lsn)
 		at = next
 	}
 }
