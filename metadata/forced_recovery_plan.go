@@ -79,13 +79,16 @@ func PlanTrust(p *PGConfig, q Quorum, stands []CopyStand, level uint32) (TrustPl
 	if i := s.first(p.Sets[0], CopySilent, CopyAbsent); i >= 0 {
 		return TrustPlan{}, s.unresponsive(i)
 	}
+	if i := s.first(s.awaited(), CopySilent); i >= 0 {
+		return TrustPlan{}, s.unresponsive(i)
+	}
 	plan := TrustPlan{Best: s.best()}
 	if plan.Best < 0 {
 		return TrustPlan{}, s.noneUsable()
 	}
 	plan.Reached = stands[plan.Best].SCL
 	intact := s.count(func(c *CopyStand) bool { return c.usable() && !c.Damaged })
-	plan.AtRisk = intact < s.q.Read || plan.Reached < p.Reached
+	plan.AtRisk = intact < s.q.Read || plan.Reached < p.Reached || s.newSetAtRisk(q)
 	if i := s.first(s.others, CopySilent); i >= 0 && plan.AtRisk {
 		return TrustPlan{}, s.unresponsive(i)
 	}
@@ -133,10 +136,33 @@ func (s *survivors) first(copies []int, of ...Presence) int {
 	return -1
 }
 
-// fencesAll reports whether copies were declared lost earlier and the group has not been opened
-// since. The next gateway must then fence every copy in the quorum set, not just a quorum (R30).
+// fencesAll reports whether the next gateway must fence every copy in the quorum sets, not just a
+// quorum. That lasts from a forced recovery (R30, D15) until the group has been opened.
 func (s *survivors) fencesAll() bool {
 	return s.p.GivenUp > 0 && s.count(func(c *CopyStand) bool { return c.SCL.Epoch() > s.p.GivenUp }) == 0
+}
+
+// awaited returns the copies that the next gateway must fence, if a quorum is not enough.
+func (s *survivors) awaited() []int {
+	if !s.fencesAll() {
+		return nil
+	}
+	return slices.Concat(s.p.Sets...)
+}
+
+// newSetAtRisk reports whether a change may have finished before the metadata was lost (D15), and too
+// few copies of its new set are intact to have every write since. q is the volume's quorum.
+func (s *survivors) newSetAtRisk(q Quorum) bool {
+	if !s.p.Joint() || !s.fencesAll() {
+		return false
+	}
+	gone := 0
+	for _, i := range s.p.Sets[1] {
+		if c := &s.stands[i]; c.Presence == CopyLost || c.Damaged {
+			gone++
+		}
+	}
+	return gone >= q.Of(len(s.p.Sets[1])).Write
 }
 
 // checkNeed returns ErrNoTrustNeeded if the group can be opened without a forced recovery.
@@ -144,7 +170,8 @@ func (s *survivors) checkNeed() error {
 	present := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent })
 	whole := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent && !c.Damaged })
 	reached := s.count(func(c *CopyStand) bool { return c.Presence == CopyPresent && !c.Damaged && c.SCL >= s.p.Reached })
-	if present < s.q.Write || whole < s.q.Read || reached == 0 || present < s.q.Copies && s.fencesAll() {
+	unfenced := present < s.q.Copies && s.fencesAll() || s.first(s.awaited(), CopySilent, CopyLost) >= 0
+	if present < s.q.Write || whole < s.q.Read || reached == 0 || unfenced {
 		return nil
 	}
 	return block.Wrap(block.Held, ErrNoTrustNeeded, "%d copies are not stale", whole)
@@ -225,6 +252,8 @@ func (s *survivors) limit(plan TrustPlan, level uint32) (TrustPlan, error) {
 		return refuse(plan.Best, "does not count toward quorums, and has writes that the copies that do count lack")
 	case plan.AtRisk && len(plan.Rebuild) > 0:
 		return refuse(plan.Rebuild[0], "was being rebuilt, and holds a mix of old and new blocks")
+	case s.p.Joint() && s.first(s.awaited(), CopyLost) >= 0:
+		return refuse(s.first(s.awaited(), CopyLost), "is lost, and the group was changing when the metadata was recovered")
 	case s.first(s.p.Sets[0], CopyLost) < 0:
 		plan.Lost = nil
 	}

@@ -50,6 +50,7 @@ type PGConfig struct {
 	// GivenUp is the volume's epoch at the time when copies that the group needed for a write
 	// quorum were declared lost, or 0 if none were. Until the group has been opened in a later
 	// epoch, a gateway that opens it must fence all the remaining copies, not just a quorum (R30).
+	// A metadata recovery sets it too, if the group was changing (D15).
 	GivenUp block.VolumeEpoch
 	// Own is set if the metadata service began the current change automatically. It is not sent to
 	// gateways.

@@ -23,6 +23,12 @@ import (
 // that no segment has seen.
 const epochsSkipped = 4096
 
+// lastLostEpoch returns the highest epoch that a lost leader may have issued. It leaves one for the next
+// opening.
+func (v *Volume) lastLostEpoch() block.VolumeEpoch {
+	return min(v.epoch+epochsSkipped, block.MaxVolumeEpoch-1)
+}
+
 // BeginAnew prepares the state for restarting the metadata service after its other Raft members are
 // lost. It removes all members, closes all volumes, raises their epochs above any that were issued,
 // and sets the applied index to at.
@@ -57,7 +63,7 @@ func (s *State) BeginAnew(at Index, lost []block.NodeID) {
 				}
 			}
 		}
-		v.epoch = min(v.epoch+epochsSkipped, block.MaxVolumeEpoch-1) // leave one epoch for the next opening
+		v.epoch = v.lastLostEpoch()
 		if v.keys != nil {
 			// The backup may hold later revisions of the volume's encryption keys than this old state does.
 			// The highest revision wins, so jump past them (E8).
@@ -380,8 +386,8 @@ func (s *State) recoverOrigin(c *Census, v *Volume) {
 
 // recoverGroup gives a volume the newest configuration of a group that recovery has found. If a
 // segment has seen a higher membership epoch, a later configuration was lost, and the group's epoch
-// is raised above that one. No acknowledged write is missed, because a gateway that opens the group
-// waits for a write quorum of each quorum set (D1).
+// is raised above that one. A former gateway may still commit under a configuration that recovery has
+// not found, so the next opening of a group that was changing must fence every copy (D15).
 func (s *State) recoverGroup(v *Volume, at groupKey, f *listedGroup) error {
 	i, placed := slices.BinarySearchFunc(v.pgs, at.pg, byIndex)
 	var g *group
@@ -400,6 +406,9 @@ func (s *State) recoverGroup(v *Volume, at groupKey, f *listedGroup) error {
 		}
 		g = v.groupFrom(&cfg)
 	}
+	if g.joint() || f.membership > g.membership {
+		g.givenUp = v.lastLostEpoch()
+	}
 	if f.membership > g.membership {
 		g.membership = f.membership + 1
 	}
@@ -407,6 +416,7 @@ func (s *State) recoverGroup(v *Volume, at groupKey, f *listedGroup) error {
 		g.reached = max(g.reached, f.copies[seg.id])
 	}
 	if placed {
+		g.givenUp = max(g.givenUp, v.pgs[i].givenUp)
 		v.pgs[i] = g
 	} else {
 		v.pgs = slices.Insert(v.pgs, i, g)
@@ -423,7 +433,7 @@ func noDescriptorError(volume string, pg block.PGIndex) error {
 
 // groupFrom builds a group from a configuration. All its nodes must be known.
 func (v *Volume) groupFrom(cfg *metadata.PGConfig) *group {
-	g := &group{volume: v, index: cfg.Index, membership: cfg.Membership, born: cfg.Born}
+	g := &group{volume: v, index: cfg.Index, membership: cfg.Membership, born: cfg.Born, givenUp: cfg.GivenUp}
 	for _, seg := range cfg.Segments {
 		g.segments = append(g.segments, segment{id: seg.ID, node: v.nodes.byID[seg.Node].number, born: seg.Born, hydrated: seg.Hydrated})
 	}

@@ -22,6 +22,8 @@ type Seen struct {
 	// Marked and Noted are bit sets of the group's copies. The caller of a scan selects two sets of
 	// nodes (see Marks): Marked are the copies on the first set, and Noted those on the second.
 	Marked, Noted uint32
+	// FencesAll is set if the group cannot open until every copy in its quorum sets answers (R30, D15).
+	FencesAll bool
 }
 
 // Marks holds two disjoint sets of nodes whose copies a scan of groups looks for. Their nodes have
@@ -143,8 +145,17 @@ func (v *Volume) scan(from block.PGIndex, most int, see func(*group, *Seen) bool
 	return v.pgs[end].index, true
 }
 
+// fencesAll reports whether the group has had a forced recovery, and is known to be unopened.
+func (g *group) fencesAll() bool {
+	if g.givenUp == 0 {
+		return false
+	}
+	_, unopened := slices.BinarySearch(g.volume.Unopened(), g.index)
+	return unopened || g.volume.epoch <= g.givenUp
+}
+
 func (g *group) seen(m *Marks) Seen {
-	s := Seen{PG: g.index, Membership: g.membership, Reduced: g.reduced()}
+	s := Seen{PG: g.index, Membership: g.membership, Reduced: g.reduced(), FencesAll: g.fencesAll()}
 	for i := range g.segments {
 		switch m.on(g.segments[i].node) {
 		case firstMark:

@@ -39,9 +39,17 @@ func (ld *Leader) setStanding(st *metadata.Status, missing map[block.SegmentID]b
 // standing returns how many failures the most degraded group of a volume tolerates.
 func (ld *Leader) standing(v *repair.Volume, bad *unhealthy) metadata.Standing {
 	all, lacking := v.Quorum.Whole(), bad.lacking(v)
-	ld.eachSeen(v.ID, &bad.marks, func(_ *state.State, g *state.Seen) { all = all.Worst(standing(v.Quorum, g, lacking)) })
+	ld.eachSeen(v.ID, &bad.marks, func(_ *state.State, g *state.Seen) {
+		if all = all.Worst(standing(v.Quorum, g, lacking)); awaitsMarked(g) {
+			all.Reserve, all.AfterZone = min(all.Reserve, -1), min(all.AfterZone, -1)
+		}
+	})
 	return all
 }
+
+// awaitsMarked reports whether a group cannot open without one of its marked copies, although it may
+// have a quorum (R30, D15).
+func awaitsMarked(g *state.Seen) bool { return g.FencesAll && g.Marked&(g.Sets[0]|g.Sets[1]) != 0 }
 
 type unhealthy struct {
 	marks  state.Marks                                        // two sets of nodes: down, and otherwise in maintenance

@@ -168,6 +168,8 @@ func (ld *Leader) findBlockedGroups(vs *metadata.VolumeStatus, marks *state.Mark
 			if old := (metadata.Copies{Sets: [2]uint32{g.Sets[0]}}); old.Needed(v.Quorum, g.Marked) == 0 {
 				r.Cancel = append(r.Cancel, g.PG)
 			}
+		} else if awaitsMarked(g) {
+			r.Blocked++
 		}
 		if !g.Reduced {
 			return
