@@ -71,6 +71,8 @@ type Served struct {
 	Right   Right
 	Address string // remote address of one of its connections, for display
 	Silent  bool   // all of its connections are unresponsive
+	// NoWrites is set if none of its connections has written. Gateways before v0.4.0 never set it.
+	NoWrites bool
 }
 
 // MaxServed limits the clients that a gateway reports for a volume in a lease renewal. It is one
@@ -242,13 +244,13 @@ func AllowedFromPB(all []*pb.AllowedClient) []Allowed {
 
 func servedToPB(s Served) *pb.ServedClient {
 	return &pb.ServedClient{Certificate: s.Certificate, Name: s.Name, Local: s.Local, ReadOnly: s.Right == MayRead,
-		Address: s.Address, Role: string(s.Role), Silent: s.Silent}
+		Address: s.Address, Role: string(s.Role), Silent: s.Silent, NoWrites: s.NoWrites}
 }
 
 // ServedFromPB converts a client from its wire form.
 func ServedFromPB(p *pb.ServedClient) Served {
 	s := Served{Caller: Caller{Certificate: p.GetCertificate(), Name: p.GetName(), Local: p.GetLocal(), Role: certs.Role(p.GetRole())},
-		Right: MayWrite, Address: p.GetAddress(), Silent: p.GetSilent()}
+		Right: MayWrite, Address: p.GetAddress(), Silent: p.GetSilent(), NoWrites: p.GetNoWrites()}
 	if p.GetReadOnly() {
 		s.Right = MayRead
 	}

@@ -50,7 +50,7 @@ type Options struct {
 	// Dialer, if not nil, opens the connections to members in place of TCP.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 	// Conn, if not nil, receives all calls for the leader. The members are then not dialed for
-	// those calls, and no call is retried. Simulations use Conn to run a client without a network.
+	// those calls, and no failed call is retried. Simulations use Conn to run without a network.
 	Conn grpc.ClientConnInterface
 	// Version is the version of the caller's program, which a daemon's reports carry.
 	Version string
@@ -162,6 +162,9 @@ type invocation[Reply any] func(context.Context, grpc.ClientConnInterface) (*Rep
 func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply]) (*Reply, error) {
 	if l.opts.Conn != nil {
 		reply, err := invoke(ctx, l.opts.Conn)
+		for isPending(FromStatus(err)) && ctx.Err() == nil {
+			reply, err = invoke(ctx, l.opts.Conn)
+		}
 		return reply, FromStatus(err)
 	}
 	if _, bounded := ctx.Deadline(); !bounded {
@@ -172,11 +175,20 @@ func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply
 	ctx = caller.NewCall(ctx)
 	reason := ""
 	var explained time.Time // when a member last explained why there is no leader
+	var pending error       // the result of the previous attempt, if the leader needed more time
 	for attempt, hops := 0, 0; ; attempt++ {
 		if err := l.identifyCluster(ctx); err != nil {
 			return nil, err
 		}
 		reply, err := callOnce(ctx, l, invoke)
+		if isPending(err) { // the leader has already waited, so no pause is needed
+			pending = err
+			continue
+		}
+		if pending != nil && errors.Is(err, context.DeadlineExceeded) {
+			return nil, block.Wrap(block.Unavailable, context.DeadlineExceeded, "%v", pending)
+		}
+		pending = nil
 		var redirect *Redirect
 		if err != nil && reason != "" && errors.Is(err, context.DeadlineExceeded) {
 			return nil, l.timeoutError(err, reason) // the earlier reason is more useful than "no answer in time"
@@ -205,6 +217,11 @@ func callLeader[Reply any](ctx context.Context, l *link, invoke invocation[Reply
 			return nil, l.timeoutError(ctx.Err(), reason)
 		}
 	}
+}
+
+func isPending(err error) bool {
+	redirect, ok := errors.AsType[*Redirect](err)
+	return ok && redirect.Pending
 }
 
 // timeoutError returns the error for a call that ran out of time. cause is the error that stopped
@@ -242,7 +259,7 @@ func callOnce[Reply any](ctx context.Context, l *link, invoke invocation[Reply])
 	if ctx.Err() == nil && over {
 		err = &Redirect{Reason: to.addr + " did not answer in " + l.opts.Attempt.String(), noAnswer: true}
 	}
-	if redirect, ok := errors.AsType[*Redirect](err); ok {
+	if redirect, ok := errors.AsType[*Redirect](err); ok && !redirect.Pending {
 		l.pool.markFailed(to, redirect.Leader)
 	}
 	return nil, err

@@ -31,7 +31,7 @@ func (c *GatewayCalls) OpenVolume(ctx context.Context, r OpenRequest) (Opened, e
 	reply, err := call(ctx, c.link, pb.MetadataClient.OpenVolume, &pb.OpenVolumeRequest{
 		Volume: r.Volume, Gateway: string(r.Gateway), Description: r.Description, Takeover: r.Takeover,
 		Client: r.Client, Level: Level, Unattended: r.Unattended, Keeper: r.Keeper,
-		Unwrapped: uint32(r.Unwrapped), Caller: caller,
+		Unwrapped: uint32(r.Unwrapped), Caller: caller, Command: r.Command,
 	})
 	if err != nil {
 		return Opened{}, err

@@ -93,6 +93,8 @@ type VolumeStatus struct {
 	//
 	// This field and those below are not sent to clients, which see only the resulting Problems.
 	CutOff bool
+	// Contested is set if clients of one name at different gateways compete for the volume.
+	Contested bool
 	// Former is set if the gateway predates cluster version 5, and so lacks some features.
 	Former bool
 	// DiedOver lists the nodes whose daemons died while repairing the volume. It is set only once the

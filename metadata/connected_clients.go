@@ -71,6 +71,9 @@ func InUseText(ctx context.Context, read func(context.Context, string) (Volume, 
 	}
 	if v.Gateway != "" {
 		text += " through gateway " + string(v.Gateway) + " (" + printable(v.Description) + ")"
+		if v.State != Closed && !v.Leased {
+			text += ", which has lost contact with the metadata service"
+		}
 	}
 	return text
 }

@@ -47,6 +47,9 @@ type Redirect struct {
 	Leader string
 	// Reason is the error message.
 	Reason string
+	// Pending is set if the leader has answered, but must wait for longer than one attempt lasts.
+	// The client then asks the same member again.
+	Pending bool
 	// noAnswer is set if the member could not be reached, so that Reason is only a network error.
 	noAnswer bool
 }
@@ -68,6 +71,7 @@ func ToStatus(err error) error {
 	switch {
 	case errors.As(err, &redirect):
 		detail.Kind, detail.Retry, detail.Leader = pb.ErrorKind_ERROR_KIND_UNAVAILABLE, true, redirect.Leader
+		detail.Pending = redirect.Pending
 		code = codes.Unavailable
 	case errors.Is(err, context.Canceled):
 		code = codes.Canceled
@@ -119,7 +123,7 @@ func FromStatus(err error) error {
 			continue
 		}
 		if detail.Retry {
-			return &Redirect{Leader: detail.Leader, Reason: st.Message()}
+			return &Redirect{Leader: detail.Leader, Reason: st.Message(), Pending: detail.Pending}
 		}
 		if kind := kindFromPB(detail.Kind); kind != block.Unknown {
 			return block.Errorf(kind, "%s", st.Message())

@@ -46,6 +46,7 @@ const (
 	ProblemVolumeKeysRefused      ProblemCode = "volume-keys-refused"
 	ProblemVolumeNoKey            ProblemCode = "volume-no-key"
 	ProblemVolumeCannotGrow       ProblemCode = "volume-cannot-grow"
+	ProblemVolumeContested        ProblemCode = "volume-contested"
 	ProblemPlacementBlocked       ProblemCode = "placement-blocked"
 	ProblemPlacementDegraded      ProblemCode = "placement-degraded"
 )

@@ -286,6 +286,9 @@ type OpenRequest struct {
 	// Unattended is set if the volume is opened for background work, such as its backup, and not
 	// for a client. Any client may take it over.
 	Unattended bool
+	// Command is set if the caller is a command, such as an export, which never serves clients. It
+	// waits until the volume is known to be detached, and is refused if it is in use.
+	Command bool
 	// Keeper is set if the caller is a repair worker, which only carries out membership changes and
 	// serves no clients. It is refused if any other process has the volume.
 	Keeper bool

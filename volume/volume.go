@@ -52,6 +52,8 @@ type Config struct {
 	Takeover bool
 	Client   string           // the client that the volume is opened for, if it gave a name (A7)
 	caller   *metadata.Served // that client's identity, or nil
+	// Command means that a command opens the volume; see metadata.OpenRequest.
+	Command bool
 	// Unattended means that the volume is opened without a client.
 	Unattended   bool
 	repairWorker bool          // opened by a repair worker; see Repair
@@ -131,7 +133,7 @@ func Open(ctx context.Context, nameOrID string, cfg Config) (*Volume, error) {
 	var keys []block.DataKey
 	sent, request := cfg.Pool.now(), metadata.OpenRequest{
 		Volume: nameOrID, Gateway: cfg.Gateway, Description: cfg.Description, Takeover: cfg.Takeover,
-		Client: cfg.Client, Caller: cfg.caller, Unattended: cfg.Unattended, Keeper: cfg.repairWorker,
+		Client: cfg.Client, Caller: cfg.caller, Unattended: cfg.Unattended, Keeper: cfg.repairWorker, Command: cfg.Command,
 	}
 	opened, err := cfg.Metadata.OpenVolume(ctx, request)
 	for err == nil && opened.Locked {

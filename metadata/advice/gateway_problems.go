@@ -19,6 +19,14 @@ func Warnings(st metadata.Status) (all []metadata.Problem) {
 		all = append(all, harmless(metadata.NewProblem(metadata.ProblemNoNodes, metadata.SubjectCluster, "has no nodes, so it cannot store data yet",
 			"start a segment daemon for each disk, by default two in each of three zones: `sextant segment`")))
 	}
+	for i := range st.Volumes {
+		if vs := &st.Volumes[i]; vs.Contested {
+			all = append(all, harmless(volumeProblem(metadata.ProblemVolumeContested, vs.Volume.Name,
+				"clients with the same name keep taking it from each other at different gateways, so they are delayed or refused; connected now: "+
+					vs.Volume.Connected.String(),
+				"stop one of them, or give each its own name")))
+		}
+	}
 	for _, g := range st.Gateways {
 		add := func(code metadata.ProblemCode, what, advice string) {
 			all = append(all, gatewayProblem(code, g.ID, what, advice))

@@ -710,7 +710,9 @@ type ErrorDetail struct {
 	// may answer it.
 	Retry bool `protobuf:"varint,2,opt,name=retry,proto3" json:"retry,omitempty"`
 	// leader is the leader's API address, if it is known and another member leads.
-	Leader        string `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`
+	Leader string `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`
+	// pending is set with retry if the leader has answered, but needs more time than one attempt has.
+	Pending       bool `protobuf:"varint,4,opt,name=pending,proto3" json:"pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -764,6 +766,13 @@ func (x *ErrorDetail) GetLeader() string {
 		return x.Leader
 	}
 	return ""
+}
+
+func (x *ErrorDetail) GetPending() bool {
+	if x != nil {
+		return x.Pending
+	}
+	return false
 }
 
 type RegisterNodeRequest struct {
@@ -5711,6 +5720,7 @@ type OpenVolumeRequest struct {
 	Keeper        bool                   `protobuf:"varint,8,opt,name=keeper,proto3" json:"keeper,omitempty"`         // the caller is a repair worker, and is refused if the volume is in use (H1)
 	Unwrapped     uint32                 `protobuf:"varint,40,opt,name=unwrapped,proto3" json:"unwrapped,omitempty"`  // the revision of the volume's keys that the gateway has unwrapped
 	Caller        *ServedClient          `protobuf:"bytes,41,opt,name=caller,proto3" json:"caller,omitempty"`         // the identity of that client (L15); absent before cluster version 7
+	Command       bool                   `protobuf:"varint,42,opt,name=command,proto3" json:"command,omitempty"`      // the caller is a command, and is refused if the volume is in use
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5813,6 +5823,13 @@ func (x *OpenVolumeRequest) GetCaller() *ServedClient {
 		return x.Caller
 	}
 	return nil
+}
+
+func (x *OpenVolumeRequest) GetCommand() bool {
+	if x != nil {
+		return x.Command
+	}
+	return false
 }
 
 type OpenVolumeReply struct {
@@ -6736,9 +6753,10 @@ type ServedClient struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`               // the name that the client gives itself
 	Local         bool                   `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"`            // it uses a Unix socket
 	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // of one of its connections, for display
-	Role          string                 `protobuf:"bytes,6,opt,name=role,proto3" json:"role,omitempty"`       // in a certificate of the cluster's CA; empty for other certificates
-	Silent        bool                   `protobuf:"varint,7,opt,name=silent,proto3" json:"silent,omitempty"`  // none of its connections is responding
+	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`                    // of one of its connections, for display
+	Role          string                 `protobuf:"bytes,6,opt,name=role,proto3" json:"role,omitempty"`                          // in a certificate of the cluster's CA; empty for other certificates
+	Silent        bool                   `protobuf:"varint,7,opt,name=silent,proto3" json:"silent,omitempty"`                     // none of its connections is responding
+	NoWrites      bool                   `protobuf:"varint,8,opt,name=no_writes,json=noWrites,proto3" json:"no_writes,omitempty"` // none of its connections has written; never set before v0.4.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6818,6 +6836,13 @@ func (x *ServedClient) GetRole() string {
 func (x *ServedClient) GetSilent() bool {
 	if x != nil {
 		return x.Silent
+	}
+	return false
+}
+
+func (x *ServedClient) GetNoWrites() bool {
+	if x != nil {
+		return x.NoWrites
 	}
 	return false
 }
@@ -10887,11 +10912,12 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x12ReportGatewayReply\"0\n" +
 	"\x14RemoveGatewayRequest\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\tR\agateway\"\x14\n" +
-	"\x12RemoveGatewayReply\"o\n" +
+	"\x12RemoveGatewayReply\"\x89\x01\n" +
 	"\vErrorDetail\x122\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1e.sextant.metadata.v1.ErrorKindR\x04kind\x12\x14\n" +
 	"\x05retry\x18\x02 \x01(\bR\x05retry\x12\x16\n" +
-	"\x06leader\x18\x03 \x01(\tR\x06leader\"\xfb\x02\n" +
+	"\x06leader\x18\x03 \x01(\tR\x06leader\x12\x18\n" +
+	"\apending\x18\x04 \x01(\bR\apending\"\xfb\x02\n" +
 	"\x13RegisterNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x18\n" +
@@ -11316,7 +11342,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\avolumes\x18\x04 \x03(\tR\avolumes\x12\x12\n" +
 	"\x04more\x18\x05 \x01(\rR\x04more\x12\x14\n" +
 	"\x05begun\x18\x06 \x01(\tR\x05begun\"\x11\n" +
-	"\x0fNoteBackupReply\"\xc2\x02\n" +
+	"\x0fNoteBackupReply\"\xdc\x02\n" +
 	"\x11OpenVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12 \n" +
@@ -11329,7 +11355,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"unattended\x12\x16\n" +
 	"\x06keeper\x18\b \x01(\bR\x06keeper\x12\x1c\n" +
 	"\tunwrapped\x18( \x01(\rR\tunwrapped\x129\n" +
-	"\x06caller\x18) \x01(\v2!.sextant.metadata.v1.ServedClientR\x06caller\"\x80\x02\n" +
+	"\x06caller\x18) \x01(\v2!.sextant.metadata.v1.ServedClientR\x06caller\x12\x18\n" +
+	"\acommand\x18* \x01(\bR\acommand\"\x80\x02\n" +
 	"\x0fOpenVolumeReply\x123\n" +
 	"\x06volume\x18\x01 \x01(\v2\x1b.sextant.metadata.v1.VolumeR\x06volume\x12%\n" +
 	"\x0eclean_handover\x18\x02 \x01(\bR\rcleanHandover\x12\"\n" +
@@ -11402,7 +11429,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\rCountersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\t\n" +
-	"\a_access\"\xbd\x01\n" +
+	"\a_access\"\xda\x01\n" +
 	"\fServedClient\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\tR\vcertificate\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -11410,7 +11437,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x06 \x01(\tR\x04role\x12\x16\n" +
-	"\x06silent\x18\a \x01(\bR\x06silent\"\x89\x01\n" +
+	"\x06silent\x18\a \x01(\bR\x06silent\x12\x1b\n" +
+	"\tno_writes\x18\b \x01(\bR\bnoWrites\"\x89\x01\n" +
 	"\rLackingCopies\x12\x10\n" +
 	"\x03pgs\x18\x01 \x03(\rR\x03pgs\x12 \n" +
 	"\vmemberships\x18\x02 \x03(\rR\vmemberships\x12\x16\n" +
