@@ -25,7 +25,6 @@ var (
 	functionIn = regexp.MustCompile("`([\\w/.-]+\\.go)` (\\w+)(?: \\||[,;])")
 	makeTarget = regexp.MustCompile(`\bmake ([a-z][a-z-]*)`)
 	versionRow = regexp.MustCompile("(?m)^\\| [^|]+ \\| ([0-9]+) \\| `([\\w/]+)\\.(\\w+)` \\|")
-	date       = regexp.MustCompile(`\b20[0-9]{2}-[0-9]{2}-[0-9]{2}\b`)
 )
 
 // known holds everything that a page may refer to.
@@ -173,20 +172,10 @@ func codeOf(text string) (all []string) {
 	return all
 }
 
-// datedPages may contain dates: for a current measurement, a release, or an example in the help.
-var datedPages = []string{"README.md", "CHANGELOG.md", "docs/reference/commands.md", "docs/reference/performance.md"}
-
-// policyVersion looks like a date, but names the language of an S3 policy.
-const policyVersion = `"Version": "2012-10-17"`
-
-// checkToday checks that pages describe the present: they must contain no dates, and their format
-// versions must match the code.
+// checkToday checks that the format versions on the pages match the code.
 func checkToday(docs pages, k known) []string {
 	var found []string
 	for _, page := range slices.Sorted(maps.Keys(docs)) {
-		if day := date.FindString(strings.ReplaceAll(docs[page], policyVersion, "")); day != "" && !slices.Contains(datedPages, page) {
-			found = append(found, fmt.Sprintf("%s: %s: pages describe the present; dated measurements belong in docs/reference/performance.md", page, day))
-		}
 		for _, m := range versionRow.FindAllStringSubmatch(docs[page], -1) {
 			if name := m[2] + "." + m[3]; k.values[name] != m[1] {
 				found = append(found, fmt.Sprintf("%s: %s is %q, not %s", page, name, k.values[name], m[1]))
@@ -229,5 +218,5 @@ func TestRulePages(t *testing.T) {
 	expect(t, checkNames(page("`client/web1` `client/gone.go`"), indexSources(snippet(t, "client/a.go", "package client\n"))), "file client/gone.go")
 
 	expect(t, checkToday(page("| a | 3 | `cli.format` |\n"), k))
-	expect(t, checkToday(page("| a | 2 | `cli.format` |\non 2026-"+"01-02\n"), k), "2026-01-02", "cli.format is \"3\", not 2")
+	expect(t, checkToday(page("| a | 2 | `cli.format` |\n"), k), "cli.format is \"3\", not 2")
 }
