@@ -2,9 +2,9 @@
 // volumes, protection groups, leases and members, and the calls on them, using the types of package
 // block.
 //
-// This package makes no decisions. The rules are in metadata/state, which holds what is committed
-// through Raft, and in internal/metadata/leader, which holds what exists only in the leader's memory:
-// liveness, leases and health. Nothing in this package is on the path of a read or a write.
+// It has a few pure rules, such as PlanTrust and who may access a volume. The others are in
+// metadata/state, for what is committed through Raft, and in internal/metadata/leader, for what only
+// the leader knows: liveness, leases and health. Nothing here is on the path of a read or a write.
 //
 // Invariants:
 //   - The Client returns an error from the service with the same block.Kind.
