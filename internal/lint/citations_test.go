@@ -36,6 +36,8 @@ var (
 	ruleTitle  = regexp.MustCompile(`(?m)^#+ (?:Rule )?([A-Z]?[1-9][0-9]?): `)
 	trap       = regexp.MustCompile(`\*\*(T[1-9][0-9]?)\*\*`)
 	section    = regexp.MustCompile(`(?m)^#+ ([1-9][0-9.]*[0-9]|[1-9])\.? `)
+
+	definitions = []*regexp.Regexp{definition, ruleTitle, trap}
 )
 
 // pages maps the path of each Markdown document, relative to root, to its text.
@@ -77,7 +79,7 @@ func documents(t *testing.T) pages {
 func (p pages) defined() map[string]bool {
 	all := map[string]bool{}
 	for path, text := range p {
-		for _, pattern := range []*regexp.Regexp{definition, ruleTitle, trap} {
+		for _, pattern := range definitions {
 			for _, m := range pattern.FindAllStringSubmatch(text, -1) {
 				if path == "docs/reference/nbd.md" {
 					m[1] = "rule " + m[1]
