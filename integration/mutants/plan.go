@@ -47,9 +47,8 @@ const (
 	// lastingFaults runs the simulations whose faults are never repaired.
 	lastingFaults round = "./integration/sim -run ^TestProtocol$ -sim.repair frozen -sim.first 1 -sim.n 200"
 
-	// staleMembers tests the rules for metadata members that return with stale state. It skips the
-	// tests that need a machine to themselves.
-	staleMembers round = "./internal/metadata/consensus -run ^TestD[0-9] -skip _RunsAlone$"
+	// staleMembers tests the rules for metadata members that return with stale state.
+	staleMembers round = "./internal/metadata/consensus -run ^TestD[0-9]"
 
 	journalRules round = "./s3sync/journal -run ^TestK[2-9]"
 	// journalHistories runs random histories of a volume. The rarest bug shows in one out of 250.

@@ -87,6 +87,8 @@ var table = map[string]limits{
 	"internal/memlimit":        {level: 0},
 	"internal/metrics":         {level: 0, third: []string{promPath}},
 	"internal/mutant":          {level: 0},
+	"internal/network":         {level: 0},
+	"internal/network/memnet":  {level: 0},
 	"internal/pollset":         {level: 0, third: []string{unixPath}},
 	"internal/ports":           {level: 0, third: []string{unixPath}},
 	"internal/slab":            {level: 0, third: []string{unixPath}},

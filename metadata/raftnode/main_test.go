@@ -16,6 +16,8 @@ import (
 
 // Short names for the shared test helpers.
 var (
+	virtual    = metadatatest.Virtual
+	networkOf  = metadatatest.Network
 	within     = metadatatest.Context
 	logger     = metadatatest.Logger
 	client     = metadatatest.Client
@@ -32,12 +34,12 @@ type daemon = metadatatest.Daemon
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func loopback(id, dir string) Config {
-	return Config{ID: metadata.MemberID(id), Dir: dir, Listen: "127.0.0.1:0", Logger: logger()}
+	return Config{ID: metadata.MemberID(id), Dir: dir, Listen: "127.0.0.1:0", Logger: logger(), Clock: metadatatest.Clock()}
 }
 
 func start(t testing.TB, cfg Config) *Node {
 	t.Helper()
-	n, err := Start(within(t), cfg)
+	n, err := startOn(within(t), networkOf(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,8 +71,7 @@ func ready(t testing.TB, nodes ...*Node) {
 
 var eventually = testutil.Eventually
 
-// fastElections makes the election timeout short enough for tests, but long enough for a machine that is
-// busy with other tests.
+// fastElections shortens the election timeout, so that a test simulates less time.
 func fastElections(c *Config) { c.Timing.Election = 400 * time.Millisecond }
 
 func addresses(nodes []*Node) []string {

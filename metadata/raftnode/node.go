@@ -16,6 +16,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/metadata/consensus"
 	"github.com/sextantdisk/sextant/internal/metadata/leader"
 	"github.com/sextantdisk/sextant/internal/metadata/rpc"
+	"github.com/sextantdisk/sextant/internal/network"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -91,6 +92,10 @@ type Node struct {
 // Mismatch, Version, Corrupt (the directory is not this member's or is damaged, or the cluster to
 // join rejects it); Unavailable (no join address answered).
 func Start(ctx context.Context, cfg Config) (*Node, error) {
+	return startOn(ctx, network.TCP{}, cfg)
+}
+
+func startOn(ctx context.Context, nw network.Network, cfg Config) (*Node, error) {
 	t := cfg.Timing
 	if t.DownAfter < 0 || t.LeaseFor < 0 {
 		return nil, block.Errorf(block.Invalid, "metadata timing %+v: times must not be negative", t)
@@ -98,7 +103,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	raft, err := consensus.New(consensus.Config{
 		ID: cfg.ID, Dir: cfg.Dir, Listen: cfg.Listen, RaftListen: cfg.RaftListen, Advertise: cfg.Advertise,
 		Bootstrap: cfg.Bootstrap, Join: cfg.Join, Alone: cfg.Alone, AcceptOlder: cfg.AcceptOlder, Lost: cfg.Lost,
-		Peers: cfg.Peers, Logger: cfg.Logger, Clock: cfg.Clock, Version: cfg.Version,
+		Peers: cfg.Peers, Logger: cfg.Logger, Clock: cfg.Clock, Version: cfg.Version, Network: nw,
 		Timing: consensus.Timing{Election: t.Election, DiskHangs: t.DiskHangs, SnapshotAfter: t.SnapshotAfter, SnapshotCheck: t.SnapshotCheck},
 	})
 	if err != nil {

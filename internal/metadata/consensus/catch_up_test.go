@@ -20,63 +20,64 @@ import (
 // H33: a member catches up after a snapshot from its leader, no matter at which point it was
 // stopped and which older entries its log holds.
 func TestH33MemberCatchesUpAfterSnapshot(t *testing.T) {
-	t.Parallel()
-	nodes, configs := startCluster(t, 3, func(c *Config) {
-		c.Timing.SnapshotAfter, c.Timing.SnapshotCheck = 32, 50*time.Millisecond
-		c.Timing.Election = 3 * time.Second // leadership is not under test
-		c.Listen = freeAddress(t)           // a new address would be committed, which could cause another snapshot
-	})
-	sixDaemons(t, client(t, addresses(nodes)...)) // a restarted member then waits for them or the leader, and does not depose it
-	away := (leaderOf(t, nodes) + 1) % 3
-	dir := configs[away].Dir
-	for _, state := range []struct {
-		name string
-		make func(snapshot *raft.SnapshotMeta, leader *Node)
-	}{
-		{"its log ends long before", func(*raft.SnapshotMeta, *Node) {}},
-		{"it was stopped before its leader heard that it has what follows", func(s *raft.SnapshotMeta, _ *Node) {
-			dropReplyAfterSnapshot(t, configs[away], s.Index, nodes)
-		}},
-		{"it was killed then", func(s *raft.SnapshotMeta, _ *Node) {
-			before := savedApplied(t, dir, nil)
-			dropReplyAfterSnapshot(t, configs[away], s.Index, nodes)
-			savedApplied(t, dir, &before)
-		}},
-		{"it was killed when it had the snapshot, and nothing else", func(s *raft.SnapshotMeta, leader *Node) {
-			name := "snapshots/" + s.ID
-			if err := os.CopyFS(filepath.Join(dir, name), os.DirFS(filepath.Join(leader.cfg.Dir, name))); err != nil {
+	virtual(t, func(t *testing.T) {
+		nodes, configs := startCluster(t, 3, func(c *Config) {
+			c.Timing.SnapshotAfter, c.Timing.SnapshotCheck = 32, 50*time.Millisecond
+			c.Timing.Election = 3 * time.Second // leadership is not under test
+			c.Listen = freeAddress(t)           // a new address would be committed, which could cause another snapshot
+		})
+		sixDaemons(t, client(t, addresses(nodes)...)) // a restarted member then waits for them or the leader, and does not depose it
+		away := (leaderOf(t, nodes) + 1) % 3
+		dir := configs[away].Dir
+		for _, state := range []struct {
+			name string
+			make func(snapshot *raft.SnapshotMeta, leader *Node)
+		}{
+			{"its log ends long before", func(*raft.SnapshotMeta, *Node) {}},
+			{"it was stopped before its leader heard that it has what follows", func(s *raft.SnapshotMeta, _ *Node) {
+				dropReplyAfterSnapshot(t, configs[away], s.Index, nodes)
+			}},
+			{"it was killed then", func(s *raft.SnapshotMeta, _ *Node) {
+				before := savedApplied(t, dir, nil)
+				dropReplyAfterSnapshot(t, configs[away], s.Index, nodes)
+				savedApplied(t, dir, &before)
+			}},
+			{"it was killed when it had the snapshot, and nothing else", func(s *raft.SnapshotMeta, leader *Node) {
+				name := "snapshots/" + s.ID
+				if err := os.CopyFS(filepath.Join(dir, name), os.DirFS(filepath.Join(leader.cfg.Dir, name))); err != nil {
+					t.Fatal(err)
+				}
+			}},
+			{"its log has as much that was never committed", func(s *raft.SnapshotMeta, _ *Node) { appendUncommitted(t, dir, s.Index) }},
+			{"its log has more that was never committed", func(s *raft.SnapshotMeta, _ *Node) { appendUncommitted(t, dir, s.Index+5) }},
+		} {
+			awaitUpToDate(t, nodes[away])
+			if err := nodes[away].Close(); err != nil {
 				t.Fatal(err)
 			}
-		}},
-		{"its log has as much that was never committed", func(s *raft.SnapshotMeta, _ *Node) { appendUncommitted(t, dir, s.Index) }},
-		{"its log has more that was never committed", func(s *raft.SnapshotMeta, _ *Node) { appendUncommitted(t, dir, s.Index+5) }},
-	} {
-		awaitUpToDate(t, nodes[away])
-		if err := nodes[away].Close(); err != nil {
-			t.Fatal(err)
+			end := nodes[away].raft.LastIndex()
+			nodes[away] = nil
+			former := leaderOf(t, nodes)
+			leader := nodes[3-away-former]
+			if err := nodes[former].raft.LeadershipTransferToServer(raft.ServerID(leader.cfg.ID), raft.ServerAddress(leader.RaftAddr())).Error(); err != nil {
+				t.Fatal(err)
+			}
+			eventually(t, "another member leads", func() bool { return leader.lead.serving() != 0 })
+			write(t, nodes, 100)
+			eventually(t, "the leader has dropped the log that the other lacks", func() bool {
+				first, err := leader.store.FirstIndex()
+				return err == nil && first > end+1
+			})
+			snapshot := lastSnapshot(t, leader)
+			state.make(&snapshot, leader)
+			nodes[away] = start(t, configs[away])
+			for range 2 {
+				write(t, nodes, 1)
+				committed := nodes[leaderOf(t, nodes)].raft.CommitIndex()
+				awaitCatchUp(t, state.name, nodes, func() bool { return nodes[away].raft.AppliedIndex() >= committed })
+			}
 		}
-		end := nodes[away].raft.LastIndex()
-		nodes[away] = nil
-		former := leaderOf(t, nodes)
-		leader := nodes[3-away-former]
-		if err := nodes[former].raft.LeadershipTransferToServer(raft.ServerID(leader.cfg.ID), raft.ServerAddress(leader.RaftAddr())).Error(); err != nil {
-			t.Fatal(err)
-		}
-		eventually(t, "another member leads", func() bool { return leader.lead.serving() != 0 })
-		write(t, nodes, 100)
-		eventually(t, "the leader has dropped the log that the other lacks", func() bool {
-			first, err := leader.store.FirstIndex()
-			return err == nil && first > end+1
-		})
-		snapshot := lastSnapshot(t, leader)
-		state.make(&snapshot, leader)
-		nodes[away] = start(t, configs[away])
-		for range 2 {
-			write(t, nodes, 1)
-			committed := nodes[leaderOf(t, nodes)].raft.CommitIndex()
-			awaitCatchUp(t, state.name, nodes, func() bool { return nodes[away].raft.AppliedIndex() >= committed })
-		}
-	}
+	})
 }
 
 // lastSnapshot waits until a member has a snapshot of all but its last few entries, and returns it.
@@ -208,63 +209,65 @@ func awaitCatchUp(t *testing.T, state string, nodes []*Node, has func() bool) {
 // TestDamagedSnapshotIsNamed checks the error for a damaged snapshot when the log does not reach
 // back to the previous one.
 func TestDamagedSnapshotIsNamed(t *testing.T) {
-	t.Parallel()
-	var cfg Config
-	n, _ := startSingle(t, func(c *Config) {
-		c.Timing.SnapshotAfter, c.Timing.SnapshotCheck = 32, 50*time.Millisecond
-		cfg = *c
+	virtual(t, func(t *testing.T) {
+		var cfg Config
+		n, _ := startSingle(t, func(c *Config) {
+			c.Timing.SnapshotAfter, c.Timing.SnapshotCheck = 32, 50*time.Millisecond
+			cfg = *c
+		})
+		write(t, []*Node{n}, 200)
+		newest := lastSnapshot(t, n)
+		if err := n.Close(); err != nil {
+			t.Fatal(err)
+		}
+		withStores(t, cfg.Dir, func(logs raft.LogStore, _ raft.StableStore) error {
+			last, err := logs.LastIndex()
+			return errors.Join(err, logs.DeleteRange(0, last-1))
+		})
+		if err := os.WriteFile(file(t, cfg.Dir, "snapshots/"+newest.ID+"/state.bin"), []byte("?"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := tryStart(within(t), networkOf(t), cfg); !errors.Is(err, block.Corrupt) || !strings.Contains(err.Error(), cfg.Dir+": a Raft snapshot cannot be read") {
+			t.Fatalf("with a damaged snapshot: %v", err)
+		}
 	})
-	write(t, []*Node{n}, 200)
-	newest := lastSnapshot(t, n)
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	withStores(t, cfg.Dir, func(logs raft.LogStore, _ raft.StableStore) error {
-		last, err := logs.LastIndex()
-		return errors.Join(err, logs.DeleteRange(0, last-1))
-	})
-	if err := os.WriteFile(file(t, cfg.Dir, "snapshots/"+newest.ID+"/state.bin"), []byte("?"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := tryStart(within(t), cfg); !errors.Is(err, block.Corrupt) || !strings.Contains(err.Error(), cfg.Dir+": a Raft snapshot cannot be read") {
-		t.Fatalf("with a damaged snapshot: %v", err)
-	}
 }
 
 // H33: a leader that has lost track of a member sends a snapshot older than what the member has
 // applied. The member replies that it already has it.
 func TestH33OlderSnapshotIsAcknowledged(t *testing.T) {
-	t.Parallel()
-	nodes, _ := startCluster(t, 3, nil)
-	at := leaderOf(t, nodes)
-	leader, other := nodes[at], nodes[(at+1)%3]
-	write(t, nodes, 10)
-	committed := leader.raft.CommitIndex()
-	eventually(t, "the other member has all", func() bool { return other.raft.AppliedIndex() >= committed })
-	entry, _ := entryAt(leader.logs, committed-5)
-	const size = 8 << 20 // larger than the socket buffers
-	r := &raft.InstallSnapshotRequest{
-		RPCHeader: leader.rpcHeader(), Term: leader.raft.CurrentTerm(),
-		LastLogIndex: entry.Index, LastLogTerm: entry.Term, Size: size,
-	}
-	for range 2 {
-		var answer raft.InstallSnapshotResponse
-		err := leader.transport.InstallSnapshot(raft.ServerID(other.cfg.ID),
-			raft.ServerAddress(other.RaftAddr()), r, &answer, bytes.NewReader(make([]byte, size)))
-		if err != nil || !answer.Success || other.Err() != nil {
-			t.Fatalf("a snapshot of what is here: %+v, %v, %v", answer, err, other.Err())
+	virtual(t, func(t *testing.T) {
+		nodes, _ := startCluster(t, 3, nil)
+		at := leaderOf(t, nodes)
+		leader, other := nodes[at], nodes[(at+1)%3]
+		write(t, nodes, 10)
+		committed := leader.raft.CommitIndex()
+		eventually(t, "the other member has all", func() bool { return other.raft.AppliedIndex() >= committed })
+		entry, _ := entryAt(leader.logs, committed-5)
+		const size = 8 << 20 // larger than the socket buffers
+		r := &raft.InstallSnapshotRequest{
+			RPCHeader: leader.rpcHeader(), Term: leader.raft.CurrentTerm(),
+			LastLogIndex: entry.Index, LastLogTerm: entry.Term, Size: size,
 		}
-	}
-	if other.raft.AppliedIndex() < committed {
-		t.Error("the member has gone back")
-	}
-	r.LastLogTerm++ // from a different history
-	var answer raft.InstallSnapshotResponse
-	_ = leader.transport.InstallSnapshot(raft.ServerID(other.cfg.ID), raft.ServerAddress(other.RaftAddr()), r, &answer, bytes.NewReader(make([]byte, size)))
-	if answer.Success {
-		t.Error("a snapshot of another history counts as here")
-	}
-	wantFailure(t, other, block.Mismatch, "a leader that has gone back")
+		for range 2 {
+			var answer raft.InstallSnapshotResponse
+			err := leader.transport.InstallSnapshot(raft.ServerID(other.cfg.ID),
+				raft.ServerAddress(other.RaftAddr()), r, &answer, bytes.NewReader(make([]byte, size)))
+			if err != nil || !answer.Success || other.Err() != nil {
+				t.Fatalf("a snapshot of what is here: %+v, %v, %v", answer, err, other.Err())
+			}
+		}
+		if other.raft.AppliedIndex() < committed {
+			t.Error("the member has gone back")
+		}
+		r.LastLogTerm++ // from a different history
+		var answer raft.InstallSnapshotResponse
+		_ = leader.transport.InstallSnapshot(raft.ServerID(other.cfg.ID), raft.ServerAddress(other.RaftAddr()), r, &answer, bytes.NewReader(make([]byte, size)))
+		if answer.Success {
+			t.Error("a snapshot of another history counts as here")
+		}
+		wantFailure(t, other, block.Mismatch, "a leader that has gone back")
+	})
 }
 
 // H33: entries that a leader resends count as present if the snapshot covers them. D9: if they

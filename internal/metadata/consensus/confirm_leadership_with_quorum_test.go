@@ -110,24 +110,26 @@ func TestT28EarlierHeartbeatDoesNotCount(t *testing.T) {
 // A check waits for an unresponsive voter only until its context is done, and that voter does not
 // delay other checks.
 func TestLeaderCheckEndsWithContext(t *testing.T) {
-	hang := make(chan struct{})
-	var wg sync.WaitGroup
-	f := newLeaderCheck(func(to raft.Server, _ uint64) error {
-		if to.ID == "m1" {
-			<-hang
+	virtual(t, func(t *testing.T) {
+		hang := make(chan struct{})
+		var wg sync.WaitGroup
+		f := newLeaderCheck(func(to raft.Server, _ uint64) error {
+			if to.ID == "m1" {
+				<-hang
+			}
+			return nil
+		}, wg.Go)
+		short, cancel := context.WithTimeout(context.Background(), time.Millisecond)
+		defer cancel()
+		if err := f.confirm(short, voters(2), "m0", 7); block.KindOf(err) != block.Unavailable {
+			t.Errorf("no voter has answered: %v", err)
 		}
-		return nil
-	}, wg.Go)
-	short, cancel := context.WithTimeout(context.Background(), time.Millisecond)
-	defer cancel()
-	if err := f.confirm(short, voters(2), "m0", 7); block.KindOf(err) != block.Unavailable {
-		t.Errorf("no voter has answered: %v", err)
-	}
-	for range 3 {
-		if err := f.confirm(context.Background(), voters(3), "m0", 7); err != nil {
-			t.Errorf("one voter hangs: %v", err)
+		for range 3 {
+			if err := f.confirm(context.Background(), voters(3), "m0", 7); err != nil {
+				t.Errorf("one voter hangs: %v", err)
+			}
 		}
-	}
-	close(hang)
-	wg.Wait()
+		close(hang)
+		wg.Wait()
+	})
 }

@@ -99,7 +99,7 @@ func mayCreate(process string, join []string, results []probeResult) error {
 
 // serveEmpty serves the API port as an empty member, until stop is called.
 func (n *Node) serveEmpty(process string) (stop func(), err error) {
-	l, err := listen(n.cfg.Listen)
+	l, err := n.cfg.listen(n.cfg.Listen)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +133,8 @@ func (n *Node) probeAll(ctx context.Context) []probeResult {
 
 // probe asks exactly one address. A metadata.Client would retry, and follow redirects.
 func (n *Node) probe(ctx context.Context, address string) probeResult {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithNoProxy(), grpc.WithTransportCredentials(access.Credentials(n.cfg.Peers, nil, nil)))
+	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(n.Dial), grpc.WithNoProxy(),
+		grpc.WithTransportCredentials(access.Credentials(n.cfg.Peers, nil, nil)))
 	if err != nil {
 		return probeResult{address: address, err: err}
 	}

@@ -276,7 +276,7 @@ func otherMemberAlive(member, at string) error {
 // that the metadata lists. Error kinds: Mismatch (a daemon or client has seen a later committed
 // Raft position than the given one), Held (another member is back), Unavailable (ctx is done).
 func (rc *recovery) takeInventory(ctx context.Context, c *inventory, known metadata.Position) (*inventory, error) {
-	api, err := listen(rc.cfg.Listen)
+	api, err := rc.cfg.listen(rc.cfg.Listen)
 	if err != nil {
 		return nil, err
 	}

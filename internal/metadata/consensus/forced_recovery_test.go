@@ -47,69 +47,70 @@ func TestStartMode(t *testing.T) {
 // TestD8ForcedRecovery checks that a member can recover alone, but not while another member
 // runs, and that the members it left behind cannot continue next to it.
 func TestD8ForcedRecovery(t *testing.T) {
-	t.Parallel()
-	nodes, configs := startCluster(t, 3, nil)
-	c := client(t, addresses(nodes)...)
-	daemons := sixDaemons(t, c)
-	v := create(t, c, "v", block.MiB)
-	epoch := open(t, c, "v", "g1").Volume.Epoch
-	leader := leaderOf(t, nodes)
-	last, left := (leader+1)%3, (leader+2)%3
-	awaitUpToDate(t, nodes[last])
-	awaitUpToDate(t, nodes[left])
-	committed := nodes[leader].raft.CommitIndex()
-	eventually(t, "the last member has all that was committed", func() bool { return nodes[last].raft.LastIndex() >= committed })
-	nodes[last].Close()
-	nodes[leader].Close()
-	alone := configs[last]
-	alone.Alone = true
-	if n, err := tryStart(within(t), alone); !errors.Is(err, block.Held) ||
-		!strings.Contains(err.Error(), "member "+string(configs[left].ID)+" answers at "+nodes[left].Addr()) {
-		if err == nil {
-			n.Close()
-		}
-		t.Fatalf("beside another member: %v", err)
-	}
-	nodes[left].Close()
-	alone.Listen = freeAddress(t)
-	for _, d := range daemons[:3] { // half of the daemons, each retrying until it succeeds
-		d.Client = client(t, alone.Listen)
-		beats := make(chan struct{})
-		go func() {
-			defer close(beats)
-			for ctx := within(t); ctx.Err() == nil; {
-				if _, err := d.Client.Heartbeat(ctx, metadata.Heartbeat{
-					Node: d.Reg.Node,
-					Disk: d.Reg.Disk, Boot: d.Reg.Boot, Capacity: d.Reg.Capacity,
-				}); err == nil {
-					return
-				}
+	virtual(t, func(t *testing.T) {
+		nodes, configs := startCluster(t, 3, nil)
+		c := client(t, addresses(nodes)...)
+		daemons := sixDaemons(t, c)
+		v := create(t, c, "v", block.MiB)
+		epoch := open(t, c, "v", "g1").Volume.Epoch
+		leader := leaderOf(t, nodes)
+		last, left := (leader+1)%3, (leader+2)%3
+		awaitUpToDate(t, nodes[last])
+		awaitUpToDate(t, nodes[left])
+		committed := nodes[leader].raft.CommitIndex()
+		eventually(t, "the last member has all that was committed", func() bool { return nodes[last].raft.LastIndex() >= committed })
+		nodes[last].Close()
+		nodes[leader].Close()
+		alone := configs[last]
+		alone.Alone = true
+		if n, err := tryStart(within(t), networkOf(t), alone); !errors.Is(err, block.Held) ||
+			!strings.Contains(err.Error(), "member "+string(configs[left].ID)+" answers at "+nodes[left].Addr()) {
+			if err == nil {
+				n.Close()
 			}
-		}()
-		t.Cleanup(func() { <-beats })
-	}
-	n := start(t, alone)
-	c = client(t, n.Addr())
-	again, err := c.OpenVolume(within(t), metadata.OpenRequest{Volume: "v", Gateway: "g2"})
-	if err != nil || again.Volume.ID != v.ID || again.Volume.Epoch <= epoch+1 || again.CleanHandover {
-		t.Fatalf("the volume was opened at epoch %d, is now %+v, %v", epoch, again, err)
-	}
-	if n.voters() != 1 {
-		t.Errorf("alone are %d voters", n.voters())
-	}
-	former := configs[left]
-	former.Join = []string{n.Addr()}
-	behind := start(t, former)
-	wantFailure(t, behind, block.Mismatch, "a member that was left behind")
-	fresh := configs[leader]
-	fresh.Dir, fresh.Join = t.TempDir(), []string{n.Addr()}
-	ready(t, start(t, fresh))
-	eventually(t, "a new directory joins", func() bool { return n.voters() == 2 })
-	n.Close()
-	n = start(t, alone) // the flag is still set
-	if n.voters() != 2 {
-		t.Errorf("the flag counts twice: %d voters", n.voters())
-	}
+			t.Fatalf("beside another member: %v", err)
+		}
+		nodes[left].Close()
+		alone.Listen = freeAddress(t)
+		for _, d := range daemons[:3] { // half of the daemons, each retrying until it succeeds
+			d.Client = client(t, alone.Listen)
+			beats := make(chan struct{})
+			go func() {
+				defer close(beats)
+				for ctx := within(t); ctx.Err() == nil; {
+					if _, err := d.Client.Heartbeat(ctx, metadata.Heartbeat{
+						Node: d.Reg.Node,
+						Disk: d.Reg.Disk, Boot: d.Reg.Boot, Capacity: d.Reg.Capacity,
+					}); err == nil {
+						return
+					}
+				}
+			}()
+			t.Cleanup(func() { <-beats })
+		}
+		n := start(t, alone)
+		c = client(t, n.Addr())
+		again, err := c.OpenVolume(within(t), metadata.OpenRequest{Volume: "v", Gateway: "g2"})
+		if err != nil || again.Volume.ID != v.ID || again.Volume.Epoch <= epoch+1 || again.CleanHandover {
+			t.Fatalf("the volume was opened at epoch %d, is now %+v, %v", epoch, again, err)
+		}
+		if n.voters() != 1 {
+			t.Errorf("alone are %d voters", n.voters())
+		}
+		former := configs[left]
+		former.Join = []string{n.Addr()}
+		behind := start(t, former)
+		wantFailure(t, behind, block.Mismatch, "a member that was left behind")
+		fresh := configs[leader]
+		fresh.Dir, fresh.Join = t.TempDir(), []string{n.Addr()}
+		ready(t, start(t, fresh))
+		eventually(t, "a new directory joins", func() bool { return n.voters() == 2 })
+		n.Close()
+		n = start(t, alone) // the flag is still set
+		if n.voters() != 2 {
+			t.Errorf("the flag counts twice: %d voters", n.voters())
+		}
+	})
 }
 
 // TestD8InventoryWaitsForAllNodes checks that an inventory waits for every node that has called or is

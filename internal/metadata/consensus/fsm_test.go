@@ -18,30 +18,32 @@ import (
 // A member stops at an entry of a newer version, because it would diverge from the others if it
 // skipped the entry. It keeps its log, so that a newer release can continue from there.
 func TestNewerEntryStopsTheMember(t *testing.T) {
-	n, c := startSingle(t, nil)
-	create(t, c, "v", block.MiB)
-	n.raft.Apply([]byte{0x08, 0x63}, 0) // version 99
-	select {
-	case <-n.Failed():
-	case <-within(t).Done():
-		t.Fatal("the member keeps running")
-	}
-	if err := n.Err(); !errors.Is(err, block.Version) {
-		t.Fatal(err)
-	}
-	if err := n.Ready(); !errors.Is(err, block.Version) {
-		t.Fatalf("ready: %v", err)
-	}
-	if err := n.AwaitReady(within(t)); !errors.Is(err, block.Version) {
-		t.Fatalf("waiting to be ready: %v", err)
-	}
-	if _, err := n.fsm.Snapshot(); err == nil {
-		t.Fatal("a broken state was snapshotted")
-	}
-	if r, _ := n.fsm.Apply(&raft.Log{Index: 1 << 40}).(Applied); !errors.Is(r.Err, block.Closed) {
-		t.Fatalf("a broken state took a command: %v", r.Err)
-	}
-	eventually(t, "raft has stopped", func() bool { return n.raft.State() == raft.Shutdown })
+	virtual(t, func(t *testing.T) {
+		n, c := startSingle(t, nil)
+		create(t, c, "v", block.MiB)
+		n.raft.Apply([]byte{0x08, 0x63}, 0) // version 99
+		select {
+		case <-n.Failed():
+		case <-within(t).Done():
+			t.Fatal("the member keeps running")
+		}
+		if err := n.Err(); !errors.Is(err, block.Version) {
+			t.Fatal(err)
+		}
+		if err := n.Ready(); !errors.Is(err, block.Version) {
+			t.Fatalf("ready: %v", err)
+		}
+		if err := n.AwaitReady(within(t)); !errors.Is(err, block.Version) {
+			t.Fatalf("waiting to be ready: %v", err)
+		}
+		if _, err := n.fsm.Snapshot(); err == nil {
+			t.Fatal("a broken state was snapshotted")
+		}
+		if r, _ := n.fsm.Apply(&raft.Log{Index: 1 << 40}).(Applied); !errors.Is(r.Err, block.Closed) {
+			t.Fatalf("a broken state took a command: %v", r.Err)
+		}
+		eventually(t, "raft has stopped", func() bool { return n.raft.State() == raft.Shutdown })
+	})
 }
 
 // sinkBuffer is an in-memory raft.SnapshotSink.

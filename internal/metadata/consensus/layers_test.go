@@ -5,7 +5,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/metadata/consensus"
 	"github.com/sextantdisk/sextant/internal/metadata/leader"
 	"github.com/sextantdisk/sextant/internal/metadata/rpc"
@@ -14,8 +13,8 @@ import (
 
 // TestMain supplies leader and rpc to the package's internal tests, which cannot import them without a cycle.
 func TestMain(m *testing.M) {
-	consensus.NewUpperLayers = func(n *consensus.Node, peers *certs.Peers) (consensus.Application, consensus.API) {
-		ld := leader.New(n, leader.Config{Logger: n.Logger(), Peers: peers})
+	consensus.NewUpperLayers = func(n *consensus.Node, cfg consensus.Config) (consensus.Application, consensus.API) {
+		ld := leader.New(n, leader.Config{Logger: n.Logger(), Clock: cfg.Clock, Peers: cfg.Peers})
 		return ld, rpc.NewEndpoint(n, rpc.NewServer(n, ld))
 	}
 	consensus.NewHandlers = func(n *consensus.Node, app consensus.Application) pb.MetadataServer {

@@ -55,58 +55,59 @@ func TestD9AppliedEntriesAreNotTruncated(t *testing.T) {
 // segment daemons. Whichever history wins, the other is not silently dropped: a member that has
 // applied it stops and keeps it.
 func TestD9MemberWithLostHistoryStops(t *testing.T) {
-	t.Parallel()
-	nodes, configs := startCluster(t, 3, func(c *Config) { c.Listen = freeAddress(t) })
-	c := client(t, addresses(nodes)...)
-	old := make([]string, len(nodes))
-	for i := range nodes[1:] {
-		awaitUpToDate(t, nodes[i+1])
-		nodes[i+1].Close()
-		old[i+1] = save(t, configs[i+1].Dir)
-		nodes[i+1] = start(t, configs[i+1])
-		awaitUpToDate(t, nodes[i+1])
-	}
-	create(t, c, "first", block.MiB)
-	eventually(t, "the first member has the volume", func() bool {
-		_, err := nodes[0].volume("first")
-		return err == nil
-	})
-	for _, n := range nodes {
-		n.Close()
-	}
-	for i := range nodes[1:] {
-		restore(t, old[i+1], configs[i+1].Dir)
-		nodes[i+1] = start(t, configs[i+1])
-	}
-	create(t, client(t, addresses(nodes[1:])...), "second", block.MiB)
-	nodes[0] = start(t, configs[0])
-	stopped := 0
-	select {
-	case <-nodes[0].Failed():
-	case <-nodes[1].Failed():
-		stopped = 1
-	case <-nodes[2].Failed():
-		stopped = 2
-	case <-within(t).Done():
-		t.Fatal("one of the two histories was dropped")
-	}
-	if err := nodes[stopped].Err(); !errors.Is(err, block.Mismatch) || !strings.Contains(err.Error(), "This directory has them, so keep it") {
-		t.Fatal(err)
-	}
-	nodes[stopped].Close()
-	n := start(t, configs[stopped])
-	has := []string{"first", "second", "second"}[stopped]
-	entries := 0
-	last, _ := n.logs.LastIndex()
-	for i := uint64(1); i <= last; i++ {
-		var l raft.Log
-		if err := n.logs.GetLog(i, &l); err == nil && strings.Contains(string(l.Data), has) {
-			entries++
+	virtual(t, func(t *testing.T) {
+		nodes, configs := startCluster(t, 3, func(c *Config) { c.Listen = freeAddress(t) })
+		c := client(t, addresses(nodes)...)
+		old := make([]string, len(nodes))
+		for i := range nodes[1:] {
+			awaitUpToDate(t, nodes[i+1])
+			nodes[i+1].Close()
+			old[i+1] = save(t, configs[i+1].Dir)
+			nodes[i+1] = start(t, configs[i+1])
+			awaitUpToDate(t, nodes[i+1])
 		}
-	}
-	if entries == 0 {
-		t.Errorf("member %d has lost volume %s", stopped+1, has)
-	}
+		create(t, c, "first", block.MiB)
+		eventually(t, "the first member has the volume", func() bool {
+			_, err := nodes[0].volume("first")
+			return err == nil
+		})
+		for _, n := range nodes {
+			n.Close()
+		}
+		for i := range nodes[1:] {
+			restore(t, old[i+1], configs[i+1].Dir)
+			nodes[i+1] = start(t, configs[i+1])
+		}
+		create(t, client(t, addresses(nodes[1:])...), "second", block.MiB)
+		nodes[0] = start(t, configs[0])
+		stopped := 0
+		select {
+		case <-nodes[0].Failed():
+		case <-nodes[1].Failed():
+			stopped = 1
+		case <-nodes[2].Failed():
+			stopped = 2
+		case <-within(t).Done():
+			t.Fatal("one of the two histories was dropped")
+		}
+		if err := nodes[stopped].Err(); !errors.Is(err, block.Mismatch) || !strings.Contains(err.Error(), "This directory has them, so keep it") {
+			t.Fatal(err)
+		}
+		nodes[stopped].Close()
+		n := start(t, configs[stopped])
+		has := []string{"first", "second", "second"}[stopped]
+		entries := 0
+		last, _ := n.logs.LastIndex()
+		for i := uint64(1); i <= last; i++ {
+			var l raft.Log
+			if err := n.logs.GetLog(i, &l); err == nil && strings.Contains(string(l.Data), has) {
+				entries++
+			}
+		}
+		if entries == 0 {
+			t.Errorf("member %d has lost volume %s", stopped+1, has)
+		}
+	})
 }
 
 // awaitUpToDate waits until a member is the leader, or a leader has brought it up to date.

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/metadata/metadatatest"
+	"github.com/sextantdisk/sextant/internal/network"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
@@ -16,6 +16,8 @@ import (
 
 // Short names for the shared test helpers.
 var (
+	virtual     = metadatatest.Virtual
+	networkOf   = metadatatest.Network
 	within      = metadatatest.Context
 	logger      = metadatatest.Logger
 	client      = metadatatest.Client
@@ -34,12 +36,12 @@ const patience = metadatatest.Patience
 type daemon = metadatatest.Daemon
 
 func loopback(id, dir string) Config {
-	return Config{ID: metadata.MemberID(id), Dir: dir, Listen: "127.0.0.1:0", Logger: logger()}
+	return Config{ID: metadata.MemberID(id), Dir: dir, Listen: "127.0.0.1:0", Logger: logger(), Clock: metadatatest.Clock()}
 }
 
 func start(t testing.TB, cfg Config) *Node {
 	t.Helper()
-	n, err := tryStart(within(t), cfg)
+	n, err := tryStart(within(t), networkOf(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,17 +102,18 @@ func file(t testing.TB, dir, name string) string {
 // The tests run whole members. These functions supply packages leader and rpc, which import this
 // one. They are set in layers_test.go.
 var (
-	NewUpperLayers func(*Node, *certs.Peers) (Application, API)
+	NewUpperLayers func(*Node, Config) (Application, API)
 	NewHandlers    func(*Node, Application) pb.MetadataServer
 )
 
 // tryStart starts a member as raftnode.Start does.
-func tryStart(ctx context.Context, cfg Config) (*Node, error) {
+func tryStart(ctx context.Context, nw network.Network, cfg Config) (*Node, error) {
+	cfg.Network = nw
 	n, err := New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	app, api := NewUpperLayers(n, cfg.Peers)
+	app, api := NewUpperLayers(n, cfg)
 	return n, n.Start(ctx, app, api)
 }
 

@@ -134,24 +134,25 @@ func TestD8LeaderOpensTheGate(t *testing.T) {
 // leader that failed before then could not be replaced, because with two voters an election needs
 // both.
 func TestD8NewMemberCatchesUpBeforeItVotes(t *testing.T) {
-	t.Parallel()
-	first, c := startSingle(t, nil)
-	create(t, c, "v", block.MiB)
-	cfg := loopback("m2", t.TempDir())
-	cfg.Join = []string{first.Addr()}
-	second := start(t, cfg)
-	caughtUp := false
-	eventually(t, "the new member votes", func() bool {
-		votes := first.voters() == 2
-		caughtUp = caughtUp || !votes && len(first.servers()) == 2
-		if votes && !second.gate.isCaughtUp() {
-			t.Fatal("it has a vote before it has what was committed")
+	virtual(t, func(t *testing.T) {
+		first, c := startSingle(t, nil)
+		create(t, c, "v", block.MiB)
+		cfg := loopback("m2", t.TempDir())
+		cfg.Join = []string{first.Addr()}
+		second := start(t, cfg)
+		caughtUp := false
+		eventually(t, "the new member votes", func() bool {
+			votes := first.voters() == 2
+			caughtUp = caughtUp || !votes && len(first.servers()) == 2
+			if votes && !second.gate.isCaughtUp() {
+				t.Fatal("it has a vote before it has what was committed")
+			}
+			return votes
+		})
+		if !caughtUp {
+			t.Error("it was never a nonvoter")
 		}
-		return votes
 	})
-	if !caughtUp {
-		t.Error("it was never a nonvoter")
-	}
 }
 
 // TestD8VoteWithoutTheLargestZone checks that the daemons which volumes need are enough to open the

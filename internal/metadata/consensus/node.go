@@ -118,7 +118,7 @@ func (n *Node) start(ctx context.Context) (err error) {
 	if err := n.identify(ctx); err != nil {
 		return err
 	}
-	if n.listener, err = listen(n.cfg.Listen); err != nil {
+	if n.listener, err = n.cfg.listen(n.cfg.Listen); err != nil {
 		return err
 	}
 	raftListener, err := n.listenRaft()
@@ -126,7 +126,7 @@ func (n *Node) start(ctx context.Context) (err error) {
 		return err
 	}
 	n.auth.revoked = n.app.CertificateRevoked
-	n.stream = newStream(raftListener, n.advertised(raftListener), n.id.cluster, n.cfg.ID, n.auth)
+	n.stream = newStream(n.cfg.Network, raftListener, n.advertised(raftListener), n.id.cluster, n.cfg.ID, n.auth)
 	n.stream.announced = &n.announced // safe: nothing has dialed yet
 	leading := make(chan bool, leadEventsMax)
 	if err := n.startRaft(leading); err != nil {
@@ -175,7 +175,7 @@ func (n *Node) identify(ctx context.Context) error {
 		n.id = newIdentity(newClusterID(), n.cfg.ID)
 		n.id.Bootstrapped = true
 	case len(members) > 0:
-		cluster, err := fetchClusterID(ctx, members, n.cfg.Peers)
+		cluster, err := n.fetchClusterID(ctx, members)
 		if err != nil {
 			return err
 		}
@@ -218,6 +218,11 @@ func (n *Node) Logger() *slog.Logger { return n.log }
 
 // Credentials returns the transport credentials for the API port.
 func (n *Node) Credentials() credentials.TransportCredentials { return n.auth.apiCredentials() }
+
+// Dial connects to another member over this member's network.
+func (n *Node) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return n.cfg.Network.Dial(ctx, addr)
+}
 
 // AppliedIndex returns the last log entry that this member has applied.
 func (n *Node) AppliedIndex() metadata.LogIndex { return metadata.LogIndex(n.raft.AppliedIndex()) }

@@ -15,6 +15,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/network"
 	"github.com/sextantdisk/sextant/internal/tlsconn"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/access"
@@ -56,6 +57,7 @@ const (
 // stream is Raft's network layer (raft.StreamLayer): TCP, with a handshake that checks the cluster
 // id.
 type stream struct {
+	network   network.Network
 	listener  net.Listener
 	advertise net.Addr
 	cluster   block.ClusterID
@@ -122,9 +124,9 @@ func (c *acceptedConn) Close() error {
 	return c.Conn.Close()
 }
 
-func newStream(l net.Listener, advertise string, cluster block.ClusterID, member metadata.MemberID, p *authenticator) *stream {
+func newStream(nw network.Network, l net.Listener, advertise string, cluster block.ClusterID, member metadata.MemberID, p *authenticator) *stream {
 	s := &stream{
-		listener: l, advertise: address(advertise), cluster: cluster, member: member, auth: p,
+		network: nw, listener: l, advertise: address(advertise), cluster: cluster, member: member, auth: p,
 		foreign: make(chan block.ClusterID, 1),
 		ready:   make(chan net.Conn), slots: make(chan struct{}, maxHandshakes),
 	}
@@ -254,7 +256,9 @@ func (s *stream) answerHello(c net.Conn) error {
 // Unavailable; Mismatch if the peer is another program or a member of another cluster (trap T27);
 // Version.
 func (s *stream) dial(to string, timeout time.Duration) (net.Conn, metadata.MemberID, error) {
-	c, err := net.DialTimeout("tcp", to, timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	c, err := s.network.Dial(ctx, to)
 	if err != nil {
 		return nil, "", block.Wrap(block.Unavailable, err, "raft address %s", to)
 	}

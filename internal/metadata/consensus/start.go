@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -32,8 +31,8 @@ const (
 	clusterIDTimeout = 30 * time.Second
 )
 
-func listen(addr string) (net.Listener, error) {
-	l, err := net.Listen("tcp", addr)
+func (c *Config) listen(addr string) (net.Listener, error) {
+	l, err := c.Network.Listen(addr)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, block.Wrap(block.Held, err, "address %s is in use: choose another port, or stop the process that uses it", addr)
@@ -49,17 +48,17 @@ func (n *Node) listenRaft() (net.Listener, error) {
 	host, port, err := net.SplitHostPort(n.cfg.RaftListen)
 	lastHost, lastPort, lastErr := net.SplitHostPort(n.id.RaftAddress)
 	if err == nil && port == "0" && lastErr == nil && lastHost == host {
-		if l, err := net.Listen("tcp", net.JoinHostPort(host, lastPort)); err == nil {
+		if l, err := n.cfg.Network.Listen(net.JoinHostPort(host, lastPort)); err == nil {
 			return l, nil
 		}
 	}
-	return listen(n.cfg.RaftListen)
+	return n.cfg.listen(n.cfg.RaftListen)
 }
 
 func newClusterID() block.ClusterID { return block.ClusterID(metadata.NewVolumeID()) }
 
-func fetchClusterID(ctx context.Context, addrs []string, p *certs.Peers) (block.ClusterID, error) {
-	c, err := metadata.Dial(addrs, metadata.Options{Timeout: clusterIDTimeout, Peers: p})
+func (n *Node) fetchClusterID(ctx context.Context, addrs []string) (block.ClusterID, error) {
+	c, err := metadata.Dial(addrs, metadata.Options{Timeout: clusterIDTimeout, Peers: n.cfg.Peers, Dialer: n.Dial})
 	if err != nil {
 		return block.ClusterID{}, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/network"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -34,6 +35,8 @@ type Config struct {
 	Clock  clock.Clock
 	Timing Timing
 
+	// Network carries all of the member's connections. It defaults to TCP.
+	Network network.Network
 	// disk, if not nil, wraps Raft's log store, so that a test can simulate a disk.
 	disk func(raft.LogStore) raft.LogStore
 	// Version is the version of the member's program, for display.
@@ -94,13 +97,16 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Clock == nil {
 		c.Clock = clock.Real()
 	}
+	if c.Network == nil {
+		c.Network = network.TCP{}
+	}
 	c.Timing, err = c.Timing.withDefaults()
 	return c, err
 }
 
 // dial returns a client for the API of other members, whose calls end after timeout.
 func (c *Config) dial(timeout time.Duration, addrs ...string) (*metadata.Client, error) {
-	return metadata.Dial(addrs, metadata.Options{Timeout: timeout, Attempt: timeout, Peers: c.Peers})
+	return metadata.Dial(addrs, metadata.Options{Timeout: timeout, Attempt: timeout, Peers: c.Peers, Dialer: c.Network.Dial})
 }
 
 func listenHost(what, address string) (string, error) {

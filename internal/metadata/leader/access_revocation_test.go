@@ -95,62 +95,72 @@ func (r *revoking) fenced(want bool, when string) {
 // TestU3UnopenedGroupsAreNotFenced checks that a later epoch does not count as a fence while the
 // previous gateway can still write to some groups.
 func TestU3UnopenedGroupsAreNotFenced(t *testing.T) {
-	r := newRevoking(t)
-	r.disallow("web1")
-	r.hand.Advance(metadata.LeaseFor)
-	next := openFor(t, r.c, "g2", "web2").Volume
-	r.waits(true, "while the next gateway recovers")
-	r.must(r.c.OpenDone(within(t), next.ID, next.Epoch, []block.PGIndex{0}))
-	r.waits(true, "with an unopened group")
-	r.must(r.c.OpenDone(within(t), next.ID, next.Epoch, nil))
-	r.waits(false, "with all groups open")
+	virtual(t, func(t *testing.T) {
+		r := newRevoking(t)
+		r.disallow("web1")
+		r.hand.Advance(metadata.LeaseFor)
+		next := openFor(t, r.c, "g2", "web2").Volume
+		r.waits(true, "while the next gateway recovers")
+		r.must(r.c.OpenDone(within(t), next.ID, next.Epoch, []block.PGIndex{0}))
+		r.waits(true, "with an unopened group")
+		r.must(r.c.OpenDone(within(t), next.ID, next.Epoch, nil))
+		r.waits(false, "with all groups open")
+	})
 }
 
 // TestU3UncleanCloseIsNoFence checks that a repair worker opens a volume that was closed uncleanly,
 // and that the worker's clean close puts the revocation in force.
 func TestU3UncleanCloseIsNoFence(t *testing.T) {
-	r := newRevoking(t)
-	r.must(r.c.CloseVolume(within(t), metadata.CloseRequest{Volume: r.v.ID, Epoch: r.v.Epoch}))
-	r.disallow("web1")
-	if r.waits(true, "after an unclean close"); t.Failed() {
-		return
-	}
-	r.fenced(true, "after an unclean close")
-	r.must(r.c.CloseVolume(within(t), metadata.CloseRequest{Volume: r.v.ID, Epoch: r.v.Epoch + 1, ReadLeasesExpired: true}))
-	r.waits(false, "after a clean close")
+	virtual(t, func(t *testing.T) {
+		r := newRevoking(t)
+		r.must(r.c.CloseVolume(within(t), metadata.CloseRequest{Volume: r.v.ID, Epoch: r.v.Epoch}))
+		r.disallow("web1")
+		if r.waits(true, "after an unclean close"); t.Failed() {
+			return
+		}
+		r.fenced(true, "after an unclean close")
+		r.must(r.c.CloseVolume(within(t), metadata.CloseRequest{Volume: r.v.ID, Epoch: r.v.Epoch + 1, ReadLeasesExpired: true}))
+		r.waits(false, "after a clean close")
+	})
 }
 
 // TestU4UnresponsiveGatewayIsFenced checks that a gateway is fenced when its lease expires, even if it
 // still serves clients.
 func TestU4UnresponsiveGatewayIsFenced(t *testing.T) {
-	r := newRevoking(t)
-	r.disallow("web1")
-	r.fenced(false, "while the lease is valid")
-	r.hand.Advance(metadata.LeaseFor)
-	r.reportWriter(r.v.Epoch)
-	r.fenced(true, "after the lease has expired")
+	virtual(t, func(t *testing.T) {
+		r := newRevoking(t)
+		r.disallow("web1")
+		r.fenced(false, "while the lease is valid")
+		r.hand.Advance(metadata.LeaseFor)
+		r.reportWriter(r.v.Epoch)
+		r.fenced(true, "after the lease has expired")
+	})
 }
 
 // TestU4AddingAClientDoesNotFence checks that adding a client only waits for a gateway that holds
 // its lease, and fences nothing.
 func TestU4AddingAClientDoesNotFence(t *testing.T) {
-	r := newRevoking(t)
-	r.change(metadata.AccessChange{Allow: []metadata.Allowed{{Client: "web3"}}})
-	r.waits(true, "before the gateway has the list")
-	r.hand.Advance(metadata.LeaseFor)
-	r.waits(false, "after the lease has expired")
-	r.fenced(false, "after the lease has expired")
+	virtual(t, func(t *testing.T) {
+		r := newRevoking(t)
+		r.change(metadata.AccessChange{Allow: []metadata.Allowed{{Client: "web3"}}})
+		r.waits(true, "before the gateway has the list")
+		r.hand.Advance(metadata.LeaseFor)
+		r.waits(false, "after the lease has expired")
+		r.fenced(false, "after the lease has expired")
+	})
 }
 
 // TestU4ConfirmationSurvivesTheLeader checks that a new leader does not enforce a revocation again.
 func TestU4ConfirmationSurvivesTheLeader(t *testing.T) {
-	r := newRevoking(t)
-	r.renew(r.disallow("web2"))
-	r.n.checkRevocations(within(t))
-	r.n.mem.reset(r.n.node.Serving())
-	r.hand.Advance(metadata.LeaseFor)
-	r.waits(false, "under a new leader")
-	r.fenced(false, "under a new leader")
+	virtual(t, func(t *testing.T) {
+		r := newRevoking(t)
+		r.renew(r.disallow("web2"))
+		r.n.checkRevocations(within(t))
+		r.n.mem.reset(r.n.node.Serving())
+		r.hand.Advance(metadata.LeaseFor)
+		r.waits(false, "under a new leader")
+		r.fenced(false, "under a new leader")
+	})
 }
 
 // TestU4WhichVolumesAreFenced checks volumes with an origin, and clusters that are not upgraded yet.
@@ -198,21 +208,23 @@ func TestU4FencesAreSpreadAndRetried(t *testing.T) {
 // TestU6RemovedClientIsNoOrphan checks that a removed client prevents neither the next client from
 // mounting the volume nor the operator from deleting it.
 func TestU6RemovedClientIsNoOrphan(t *testing.T) {
-	r := newRevoking(t)
-	r.hand.Advance(metadata.LeaseFor)
-	next := openFor(t, r.c, "g2", "web2")
-	if !slices.Equal(next.Waiting, []string{"host1"}) {
-		t.Fatalf("waiting for a gateway: %q, want host1", next.Waiting)
-	}
-	r.disallow("web1")
-	r.change(metadata.AccessChange{Allow: []metadata.Allowed{{Client: "web1"}}})
-	reply, err := r.c.RenewLease(within(t), metadata.LeaseReport{Volume: r.v.ID, Epoch: next.Volume.Epoch, Gateway: "g2", Access: &r.v.Access.Number})
-	r.must(err)
-	if reply.Roll == nil || len(reply.Roll.Waiting) > 0 {
-		t.Errorf("the gateway gets the roll %+v, want one without waiting clients", reply.Roll)
-	}
-	r.hand.Advance(metadata.LeaseFor)
-	r.must(r.c.DeleteVolume(within(t), "v", false))
+	virtual(t, func(t *testing.T) {
+		r := newRevoking(t)
+		r.hand.Advance(metadata.LeaseFor)
+		next := openFor(t, r.c, "g2", "web2")
+		if !slices.Equal(next.Waiting, []string{"host1"}) {
+			t.Fatalf("waiting for a gateway: %q, want host1", next.Waiting)
+		}
+		r.disallow("web1")
+		r.change(metadata.AccessChange{Allow: []metadata.Allowed{{Client: "web1"}}})
+		reply, err := r.c.RenewLease(within(t), metadata.LeaseReport{Volume: r.v.ID, Epoch: next.Volume.Epoch, Gateway: "g2", Access: &r.v.Access.Number})
+		r.must(err)
+		if reply.Roll == nil || len(reply.Roll.Waiting) > 0 {
+			t.Errorf("the gateway gets the roll %+v, want one without waiting clients", reply.Roll)
+		}
+		r.hand.Advance(metadata.LeaseFor)
+		r.must(r.c.DeleteVolume(within(t), "v", false))
+	})
 }
 
 // reportWriter makes a daemon report a writer of the volume.
@@ -223,27 +235,29 @@ func (r *revoking) reportWriter(epoch block.VolumeEpoch) {
 
 // TestL13ServingGatewayKeepsItsVolume checks a gateway that reaches segment daemons, but not the metadata service.
 func TestL13ServingGatewayKeepsItsVolume(t *testing.T) {
-	r := newRevoking(t)
-	says := func(want string) {
-		t.Helper()
-		problems := r.n.Status().Problems
-		if !slices.ContainsFunc(problems, func(p metadata.Problem) bool { return p.Subject == "volume v" && strings.Contains(p.What, want) }) {
-			t.Errorf("status does not say %q: %+v", want, problems)
+	virtual(t, func(t *testing.T) {
+		r := newRevoking(t)
+		says := func(want string) {
+			t.Helper()
+			problems := r.n.Status().Problems
+			if !slices.ContainsFunc(problems, func(p metadata.Problem) bool { return p.Subject == "volume v" && strings.Contains(p.What, want) }) {
+				t.Errorf("status does not say %q: %+v", want, problems)
+			}
 		}
-	}
-	r.hand.Advance(repair.GoneFor)
-	r.reportWriter(r.v.Epoch)
-	r.hand.Advance(repair.HeardFor - time.Second)
-	r.fenced(false, "while daemons hear the gateway")
-	if r.n.mem.repairVolumes(r.n.Volumes())[0].Idle {
-		t.Error("the repair planner takes the volume for idle")
-	}
-	says("gateway g1 () cannot reach the metadata service")
+		r.hand.Advance(repair.GoneFor)
+		r.reportWriter(r.v.Epoch)
+		r.hand.Advance(repair.HeardFor - time.Second)
+		r.fenced(false, "while daemons hear the gateway")
+		if r.n.mem.repairVolumes(r.n.Volumes())[0].Idle {
+			t.Error("the repair planner takes the volume for idle")
+		}
+		says("gateway g1 () cannot reach the metadata service")
 
-	r.hand.Advance(time.Second)
-	r.reportWriter(r.v.Epoch - 1)
-	says("went down without a clean shutdown")
-	if _, err := openAsWorker(t, r.c); err != nil {
-		t.Errorf("a worker, after daemons stopped hearing the gateway: %v", err)
-	}
+		r.hand.Advance(time.Second)
+		r.reportWriter(r.v.Epoch - 1)
+		says("went down without a clean shutdown")
+		if _, err := openAsWorker(t, r.c); err != nil {
+			t.Errorf("a worker, after daemons stopped hearing the gateway: %v", err)
+		}
+	})
 }

@@ -19,79 +19,85 @@ func openAsWorker(t *testing.T, c *metadata.Client) (metadata.Opened, error) {
 // TestH1WorkerOpensOnlyDetachedVolumes checks that a repair worker may open only a volume that is closed,
 // or whose gateway has been gone for a minute. Otherwise the worker is refused without waiting.
 func TestH1WorkerOpensOnlyDetachedVolumes(t *testing.T) {
-	clk, _, c := startOnFakeClock(t)
-	create(t, c, "v", block.MiB)
-	v := open(t, c, "v", "g1").Volume
-	if _, err := openAsWorker(t, c); !errors.Is(err, block.Held) {
-		t.Errorf("a repair worker, while a gateway has the volume: %v", err)
-	}
-	clk.Advance(metadata.LeaseFor + time.Second)
-	if _, err := openAsWorker(t, c); !errors.Is(err, block.Held) {
-		t.Errorf("a repair worker, just after the gateway's lease expired: %v", err)
-	}
-	clk.Advance(repair.GoneFor)
-	if o, err := openAsWorker(t, c); err != nil || o.Volume.Epoch != v.Epoch+1 {
-		t.Errorf("a repair worker, long after: %+v, %v", o, err)
-	}
+	virtual(t, func(t *testing.T) {
+		clk, _, c := startOnFakeClock(t)
+		create(t, c, "v", block.MiB)
+		v := open(t, c, "v", "g1").Volume
+		if _, err := openAsWorker(t, c); !errors.Is(err, block.Held) {
+			t.Errorf("a repair worker, while a gateway has the volume: %v", err)
+		}
+		clk.Advance(metadata.LeaseFor + time.Second)
+		if _, err := openAsWorker(t, c); !errors.Is(err, block.Held) {
+			t.Errorf("a repair worker, just after the gateway's lease expired: %v", err)
+		}
+		clk.Advance(repair.GoneFor)
+		if o, err := openAsWorker(t, c); err != nil || o.Volume.Epoch != v.Epoch+1 {
+			t.Errorf("a repair worker, long after: %+v, %v", o, err)
+		}
+	})
 }
 
 // TestH2GatewayNeverWaitsForWorker checks that a gateway gets a volume at once, even though its repair
 // worker is alive.
 func TestH2GatewayNeverWaitsForWorker(t *testing.T) {
-	_, _, c := startOnFakeClock(t)
-	create(t, c, "v", block.MiB)
-	kept, err := openAsWorker(t, c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if o, err := tryOpen(t, c, "g1", false); err != nil || !o.CleanHandover { // the clock does not advance
-		t.Errorf("a gateway after a repair worker: %+v, %v", o, err)
-	}
-	if err := renew(t, c, kept.Volume, "keeper"); !errors.Is(err, block.Fenced) {
-		t.Errorf("the repair worker renews its lease: %v", err)
-	}
+	virtual(t, func(t *testing.T) {
+		_, _, c := startOnFakeClock(t)
+		create(t, c, "v", block.MiB)
+		kept, err := openAsWorker(t, c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if o, err := tryOpen(t, c, "g1", false); err != nil || !o.CleanHandover { // the clock does not advance
+			t.Errorf("a gateway after a repair worker: %+v, %v", o, err)
+		}
+		if err := renew(t, c, kept.Volume, "keeper"); !errors.Is(err, block.Fenced) {
+			t.Errorf("the repair worker renews its lease: %v", err)
+		}
+	})
 }
 
 // TestH32StaleCopyGetsWorker checks that a detached volume gets a repair worker when one of its copies
 // is stale. It gets none if the worker could not open it, or if the copy no longer belongs to the
 // group.
 func TestH32StaleCopyGetsWorker(t *testing.T) {
-	_, n, c := startOnFakeClock(t)
-	daemons := sixDaemons(t, c)
-	v := create(t, c, "v", block.MiB)
-	open(t, c, "v", "g1")
-	pg, err := c.EnsurePG(within(t), v.ID, 1, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	comes := func(want bool, stale int, others ...metadata.SegmentReport) {
-		t.Helper()
-		for i, d := range daemons {
-			d.Beat(func(h *metadata.Heartbeat) {
-				h.Segments = others
-				for _, s := range pg.Segments {
-					if s.Node == d.Reg.Node && i < stale {
-						h.Segments = append(h.Segments, metadata.SegmentReport{
-							SegmentRef: metadata.SegmentRef{Volume: v.ID, Segment: s.ID},
-							State:      metadata.ReportDoubted,
-						})
+	virtual(t, func(t *testing.T) {
+		_, n, c := startOnFakeClock(t)
+		daemons := sixDaemons(t, c)
+		v := create(t, c, "v", block.MiB)
+		open(t, c, "v", "g1")
+		pg, err := c.EnsurePG(within(t), v.ID, 1, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		comes := func(want bool, stale int, others ...metadata.SegmentReport) {
+			t.Helper()
+			for i, d := range daemons {
+				d.Beat(func(h *metadata.Heartbeat) {
+					h.Segments = others
+					for _, s := range pg.Segments {
+						if s.Node == d.Reg.Node && i < stale {
+							h.Segments = append(h.Segments, metadata.SegmentReport{
+								SegmentRef: metadata.SegmentRef{Volume: v.ID, Segment: s.ID},
+								State:      metadata.ReportDoubted,
+							})
+						}
 					}
-				}
-			})
+				})
+			}
+			if ids := n.repair.plan().Idle; slices.Contains(ids, v.ID) != want {
+				t.Errorf("with %d stale copies, these volumes get repair workers: %v", stale, ids)
+			}
 		}
-		if ids := n.repair.plan().Idle; slices.Contains(ids, v.ID) != want {
-			t.Errorf("with %d stale copies, these volumes get repair workers: %v", stale, ids)
+		comes(false, 1) // the volume's gateway repairs the copy
+		if err := c.CloseVolume(within(t), metadata.CloseRequest{Volume: v.ID, Epoch: 1, ReadLeasesExpired: true}); err != nil {
+			t.Fatal(err)
 		}
-	}
-	comes(false, 1) // the volume's gateway repairs the copy
-	if err := c.CloseVolume(within(t), metadata.CloseRequest{Volume: v.ID, Epoch: 1, ReadLeasesExpired: true}); err != nil {
-		t.Fatal(err)
-	}
-	comes(false, 0)
-	comes(true, 1)
-	comes(true, 3)
-	comes(false, 4)
-	comes(false, 0, metadata.SegmentReport{SegmentRef: metadata.SegmentRef{Volume: v.ID, Segment: block.SegmentID{9}}, State: metadata.ReportDoubted})
+		comes(false, 0)
+		comes(true, 1)
+		comes(true, 3)
+		comes(false, 4)
+		comes(false, 0, metadata.SegmentReport{SegmentRef: metadata.SegmentRef{Volume: v.ID, Segment: block.SegmentID{9}}, State: metadata.ReportDoubted})
+	})
 }
 
 // TestH4TwoCrashesStopRepair checks that a volume is left alone after two repair workers have died
@@ -178,34 +184,38 @@ func TestH4BackoffEndsWhenNodesChange(t *testing.T) {
 // TestH4GatewayClearsAVolume checks that a volume gets repair workers again once a gateway has
 // opened it without harm.
 func TestH4GatewayClearsAVolume(t *testing.T) {
-	_, n, c := startOnFakeClock(t)
-	v := create(t, c, "v", block.MiB)
-	n.repair.mu.Lock()
-	n.repair.mu.workers.assigned = map[block.VolumeID]assignment{v.ID: {died: make([]metadata.NodeStart, maxWorkerCrashes)}}
-	n.repair.mu.Unlock()
-	open(t, c, "v", "g1")
-	n.repair.mu.Lock()
-	defer n.repair.mu.Unlock()
-	if died := n.repair.mu.workers.assigned[v.ID].died; len(died) > 0 {
-		t.Errorf("%d daemons still count as having crashed on it", len(died))
-	}
+	virtual(t, func(t *testing.T) {
+		_, n, c := startOnFakeClock(t)
+		v := create(t, c, "v", block.MiB)
+		n.repair.mu.Lock()
+		n.repair.mu.workers.assigned = map[block.VolumeID]assignment{v.ID: {died: make([]metadata.NodeStart, maxWorkerCrashes)}}
+		n.repair.mu.Unlock()
+		open(t, c, "v", "g1")
+		n.repair.mu.Lock()
+		defer n.repair.mu.Unlock()
+		if died := n.repair.mu.workers.assigned[v.ID].died; len(died) > 0 {
+			t.Errorf("%d daemons still count as having crashed on it", len(died))
+		}
+	})
 }
 
 // TestGoneWorkerIsNoProblem checks that status reports no problem for a repair worker that ends
 // together with the leader, because it served no client.
 func TestGoneWorkerIsNoProblem(t *testing.T) {
-	clk, n, c := startOnFakeClock(t)
-	v := create(t, c, "v", block.MiB)
-	if _, err := openAsWorker(t, c); err != nil {
-		t.Fatal(err)
-	}
-	n.mem.mu.Lock()
-	delete(n.mem.mu.leases, v.ID) // as under a new leader
-	n.mem.mu.Unlock()
-	clk.Advance(repair.GoneFor)
-	if st := n.Status(); st.Volumes[0].GatewayGone() {
-		t.Errorf("status has %+v", st.Problems)
-	}
+	virtual(t, func(t *testing.T) {
+		clk, n, c := startOnFakeClock(t)
+		v := create(t, c, "v", block.MiB)
+		if _, err := openAsWorker(t, c); err != nil {
+			t.Fatal(err)
+		}
+		n.mem.mu.Lock()
+		delete(n.mem.mu.leases, v.ID) // as under a new leader
+		n.mem.mu.Unlock()
+		clk.Advance(repair.GoneFor)
+		if st := n.Status(); st.Volumes[0].GatewayGone() {
+			t.Errorf("status has %+v", st.Problems)
+		}
+	})
 }
 
 // TestH4ProgressResetsBackoff checks that the backoff does not grow while repair workers make
@@ -277,27 +287,29 @@ func TestOperatorChangeWaitsForClient(t *testing.T) {
 // TestGatewayLearnsOfCanceledChange checks that a gateway that missed a canceled change learns the current
 // epochs. Otherwise its reports about the group's copies would be ignored forever.
 func TestGatewayLearnsOfCanceledChange(t *testing.T) {
-	_, _, c := startOnFakeClock(t)
-	sixDaemons(t, c)
-	v := create(t, c, "v", 100*block.MiB)
-	open(t, c, "v", "g1")
-	if _, err := c.EnsurePG(within(t), v.ID, 1, 3); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.OpenDone(within(t), v.ID, 1, nil); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.ReduceGroup(within(t), "v", 3, "b"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.CancelChange(within(t), metadata.ChangeRef{Volume: v.ID, Epoch: 1, PG: 3, Membership: 2}); err != nil {
-		t.Fatal(err)
-	}
-	r, err := c.RenewLease(within(t), metadata.LeaseReport{
-		Volume: v.ID, Epoch: 1, Gateway: "g1",
-		Lacking: &metadata.Lacking{Groups: []metadata.GroupLack{{PG: 3, Lack: metadata.Lack{Membership: 1, Copies: 1}}}},
+	virtual(t, func(t *testing.T) {
+		_, _, c := startOnFakeClock(t)
+		sixDaemons(t, c)
+		v := create(t, c, "v", 100*block.MiB)
+		open(t, c, "v", "g1")
+		if _, err := c.EnsurePG(within(t), v.ID, 1, 3); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.OpenDone(within(t), v.ID, 1, nil); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.ReduceGroup(within(t), "v", 3, "b"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.CancelChange(within(t), metadata.ChangeRef{Volume: v.ID, Epoch: 1, PG: 3, Membership: 2}); err != nil {
+			t.Fatal(err)
+		}
+		r, err := c.RenewLease(within(t), metadata.LeaseReport{
+			Volume: v.ID, Epoch: 1, Gateway: "g1",
+			Lacking: &metadata.Lacking{Groups: []metadata.GroupLack{{PG: 3, Lack: metadata.Lack{Membership: 1, Copies: 1}}}},
+		})
+		if err != nil || len(r.Changing) != 1 || r.Changing[0] != (metadata.PGMembership{PG: 3, Membership: 3}) {
+			t.Errorf("the gateway gets %+v, %v", r.Changing, err)
+		}
 	})
-	if err != nil || len(r.Changing) != 1 || r.Changing[0] != (metadata.PGMembership{PG: 3, Membership: 3}) {
-		t.Errorf("the gateway gets %+v, %v", r.Changing, err)
-	}
 }

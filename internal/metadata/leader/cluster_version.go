@@ -94,7 +94,7 @@ func (ld *Leader) checkAllSupportVersion(ctx context.Context) error {
 }
 
 func (ld *Leader) checkSupportsVersion(ctx context.Context, m metadata.Member) error {
-	c, err := metadata.Dial([]string{m.Address}, metadata.Options{Attempt: levelTimeout, Peers: ld.peers})
+	c, err := metadata.Dial([]string{m.Address}, metadata.Options{Attempt: levelTimeout, Peers: ld.peers, Dialer: ld.raft.Dial})
 	if err != nil {
 		return err
 	}

@@ -44,19 +44,21 @@ func TestEachChangeCausesOneEvent(t *testing.T) {
 
 // TestEventsAreCommitted checks that events are committed, so that the next leader has them.
 func TestEventsAreCommitted(t *testing.T) {
-	clk, n, c := startOnFakeClock(t)
-	newDaemon(t, c, "a1")
-	clk.Advance(time.Minute)
-	n.commitEvents(t.Context())
-	n.commitEvents(t.Context())
-	events, err := c.Events(within(t))
-	if err != nil || len(events) != 1 || events[0].Subject != "node a1" || events[0].Code != metadata.EventDown || time.Since(events[0].At) > time.Minute {
-		t.Fatalf("%+v, %v", events, err)
-	}
-	if news, err := c.EventsAfter(within(t), events[0].At); err != nil || len(news) != 0 {
-		t.Errorf("after the last event there is %+v, %v", news, err)
-	}
-	if all, err := c.EventsAfter(within(t), time.Time{}); err != nil || len(all) != 1 {
-		t.Errorf("all events: %+v, %v", all, err)
-	}
+	virtual(t, func(t *testing.T) {
+		clk, n, c := startOnFakeClock(t)
+		newDaemon(t, c, "a1")
+		clk.Advance(time.Minute)
+		n.commitEvents(t.Context())
+		n.commitEvents(t.Context())
+		events, err := c.Events(within(t))
+		if err != nil || len(events) != 1 || events[0].Subject != "node a1" || events[0].Code != metadata.EventDown || time.Since(events[0].At) > time.Minute {
+			t.Fatalf("%+v, %v", events, err)
+		}
+		if news, err := c.EventsAfter(within(t), events[0].At); err != nil || len(news) != 0 {
+			t.Errorf("after the last event there is %+v, %v", news, err)
+		}
+		if all, err := c.EventsAfter(within(t), time.Time{}); err != nil || len(all) != 1 {
+			t.Errorf("all events: %+v, %v", all, err)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net"
 	"sync"
 	"time"
 
@@ -26,6 +27,7 @@ type Consensus interface {
 	Propose(context.Context, *pb.Command) (consensus.Applied, error)
 	Redirect(why string) error
 
+	Dial(ctx context.Context, addr string) (net.Conn, error)
 	Members() []metadata.Member
 	MostMembers() int
 	Condition() metadata.Condition

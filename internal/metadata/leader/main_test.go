@@ -12,6 +12,8 @@ import (
 
 // Short names for the shared test helpers.
 var (
+	virtual    = metadatatest.Virtual
+	networkOf  = metadatatest.Network
 	within     = metadatatest.Context
 	logger     = metadatatest.Logger
 	client     = metadatatest.Client
@@ -60,11 +62,12 @@ type member struct {
 }
 
 func loopback(id, dir string) consensus.Config {
-	return consensus.Config{ID: metadata.MemberID(id), Dir: dir, Listen: "127.0.0.1:0", Bootstrap: true, Logger: logger()}
+	return consensus.Config{ID: metadata.MemberID(id), Dir: dir, Listen: "127.0.0.1:0", Bootstrap: true, Logger: logger(), Clock: metadatatest.Clock()}
 }
 
 func start(t testing.TB, cfg consensus.Config) *member {
 	t.Helper()
+	cfg.Network = networkOf(t)
 	node, err := consensus.New(cfg)
 	if err != nil {
 		t.Fatal(err)

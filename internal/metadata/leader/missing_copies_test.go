@@ -80,96 +80,106 @@ func (m *missingCase) wantMissing(when string, want int) {
 // TestH32MissingCopies restores two disks to before a group was placed on them. Status and the
 // maintenance check must see the missing copies, and the volume must get a repair worker.
 func TestH32MissingCopies(t *testing.T) {
-	m := newMissingCase(t)
-	for _, d := range m.daemons[2:] {
-		if m.report(d, 2) {
-			t.Error("a daemon that has all its copies is to look for them")
+	virtual(t, func(t *testing.T) {
+		m := newMissingCase(t)
+		for _, d := range m.daemons[2:] {
+			if m.report(d, 2) {
+				t.Error("a daemon that has all its copies is to look for them")
+			}
 		}
-	}
-	for _, d := range m.daemons[:2] {
-		if !m.report(d, 1) {
-			t.Error("a daemon that lacks a copy is not to look which")
+		for _, d := range m.daemons[:2] {
+			if !m.report(d, 1) {
+				t.Error("a daemon that lacks a copy is not to look which")
+			}
 		}
-	}
-	m.wantMissing("no daemon has checked yet", 0)
-	for _, d := range m.daemons[:2] {
-		if m.report(d, 1, 1) {
-			t.Error("a daemon that has looked is to look again")
+		m.wantMissing("no daemon has checked yet", 0)
+		for _, d := range m.daemons[:2] {
+			if m.report(d, 1, 1) {
+				t.Error("a daemon that has looked is to look again")
+			}
 		}
-	}
-	m.wantMissing("two copies are missing", 2)
-	if err := m.c.MaintainNode(within(t), m.daemons[5].Reg.Node, time.Hour); err == nil {
-		t.Error("one more node may stop, and three copies are left")
-	}
-	for _, d := range m.daemons[:2] {
-		m.report(d, 2)
-	}
-	m.wantMissing("the copies were rebuilt", 0)
-	if err := m.c.MaintainNode(within(t), m.daemons[5].Reg.Node, time.Hour); err != nil {
-		t.Error(err)
-	}
+		m.wantMissing("two copies are missing", 2)
+		if err := m.c.MaintainNode(within(t), m.daemons[5].Reg.Node, time.Hour); err == nil {
+			t.Error("one more node may stop, and three copies are left")
+		}
+		for _, d := range m.daemons[:2] {
+			m.report(d, 2)
+		}
+		m.wantMissing("the copies were rebuilt", 0)
+		if err := m.c.MaintainNode(within(t), m.daemons[5].Reg.Node, time.Hour); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // TestH32DeletedVolumeLacksNothing checks that a deleted volume has no missing copies, because
 // daemons are meant to drop them.
 func TestH32DeletedVolumeLacksNothing(t *testing.T) {
-	m := newMissingCase(t)
-	for _, d := range m.daemons[1:] {
-		m.report(d, 2)
-	}
-	m.report(m.daemons[0], 1, 1)
-	m.wantMissing("before", 1)
-	if err := m.c.DeleteVolume(within(t), "v", false); err != nil {
-		t.Fatal(err)
-	}
-	if m.report(m.daemons[0], 1) {
-		t.Error("a daemon is to look for copies of a deleted volume")
-	}
-	m.report(m.daemons[0], 1, 1)
-	if missing := m.n.missingCopies(m.n.Nodes(false)); len(missing) > 0 || len(m.n.repair.plan().Idle) > 0 {
-		t.Errorf("%v are missed", missing)
-	}
+	virtual(t, func(t *testing.T) {
+		m := newMissingCase(t)
+		for _, d := range m.daemons[1:] {
+			m.report(d, 2)
+		}
+		m.report(m.daemons[0], 1, 1)
+		m.wantMissing("before", 1)
+		if err := m.c.DeleteVolume(within(t), "v", false); err != nil {
+			t.Fatal(err)
+		}
+		if m.report(m.daemons[0], 1) {
+			t.Error("a daemon is to look for copies of a deleted volume")
+		}
+		m.report(m.daemons[0], 1, 1)
+		if missing := m.n.missingCopies(m.n.Nodes(false)); len(missing) > 0 || len(m.n.repair.plan().Idle) > 0 {
+			t.Errorf("%v are missed", missing)
+		}
+	})
 }
 
 // TestH32UnwrittenGroupLacksNothing checks a group that was placed, but has no copies yet. The
 // daemons discover that one after another.
 func TestH32UnwrittenGroupLacksNothing(t *testing.T) {
-	m := newMissingCase(t)
-	for _, d := range m.daemons {
-		m.report(d, 1)
-	}
-	for _, d := range m.daemons {
-		m.report(d, 1, 1)
-		m.wantMissing("after "+string(d.Reg.Node), 0)
-	}
+	virtual(t, func(t *testing.T) {
+		m := newMissingCase(t)
+		for _, d := range m.daemons {
+			m.report(d, 1)
+		}
+		for _, d := range m.daemons {
+			m.report(d, 1, 1)
+			m.wantMissing("after "+string(d.Reg.Node), 0)
+		}
+	})
 }
 
 // TestH32OldDaemonsRaiseNoAlarm checks daemons of earlier releases, which do not report what
 // they have. The leader cannot know what they lack, or whether the group has any copies at all.
 func TestH32OldDaemonsRaiseNoAlarm(t *testing.T) {
-	m := newMissingCase(t)
-	for _, d := range m.daemons {
-		d.Beat(nil)
-	}
-	m.wantMissing("no daemon reports", 0)
-	if r := m.daemons[0].Beat(nil); len(r.Seek) > 0 {
-		t.Error("a daemon that has reported nothing is asked to check for missing copies")
-	}
-	m.report(m.daemons[0], 1, 1)
-	m.wantMissing("one daemon reports", 0)
+	virtual(t, func(t *testing.T) {
+		m := newMissingCase(t)
+		for _, d := range m.daemons {
+			d.Beat(nil)
+		}
+		m.wantMissing("no daemon reports", 0)
+		if r := m.daemons[0].Beat(nil); len(r.Seek) > 0 {
+			t.Error("a daemon that has reported nothing is asked to check for missing copies")
+		}
+		m.report(m.daemons[0], 1, 1)
+		m.wantMissing("one daemon reports", 0)
+	})
 }
 
 // TestH32OldListsRaiseNoAlarm checks that a copy that was reported as missing is ignored once it
 // has left its group.
 func TestH32OldListsRaiseNoAlarm(t *testing.T) {
-	m := newMissingCase(t)
-	for _, d := range m.daemons {
-		m.report(d, 2)
-	}
-	m.pgs[1].Segments = slices.Clone(m.pgs[1].Segments)
-	for i := range m.pgs[1].Segments {
-		m.pgs[1].Segments[i].ID = metadata.NewSegmentID() // the ids from before the change
-	}
-	m.report(m.daemons[0], 2, 1)
-	m.wantMissing("a copy that left is missing", 0)
+	virtual(t, func(t *testing.T) {
+		m := newMissingCase(t)
+		for _, d := range m.daemons {
+			m.report(d, 2)
+		}
+		m.pgs[1].Segments = slices.Clone(m.pgs[1].Segments)
+		for i := range m.pgs[1].Segments {
+			m.pgs[1].Segments[i].ID = metadata.NewSegmentID() // the ids from before the change
+		}
+		m.report(m.daemons[0], 2, 1)
+		m.wantMissing("a copy that left is missing", 0)
+	})
 }

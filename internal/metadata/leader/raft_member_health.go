@@ -104,7 +104,7 @@ func (ld *Leader) runHealthChecks(ctx context.Context) {
 			}
 			ld.health.recordCheck(m.ID, time.Now())
 			if clients[m.Address] == nil {
-				c, err := metadata.Dial([]string{m.Address}, metadata.Options{Timeout: healthCheckEvery, Attempt: healthCheckEvery, Peers: ld.peers})
+				c, err := metadata.Dial([]string{m.Address}, metadata.Options{Timeout: healthCheckEvery, Attempt: healthCheckEvery, Peers: ld.peers, Dialer: ld.raft.Dial})
 				if err != nil {
 					continue // the address cannot be dialed
 				}

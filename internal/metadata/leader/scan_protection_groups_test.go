@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/metadata/metadatatest"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -149,20 +150,22 @@ func (c *largeCluster) eachScenario(each func(day string)) {
 // TestScansDoNotAllocatePerGroup checks that scans do not allocate per group, because there may
 // be millions of groups.
 func TestScansDoNotAllocatePerGroup(t *testing.T) {
-	const groups = 10000
-	c := newLargeCluster(t, groups)
-	count := func(day string, looks map[string]func()) {
-		for what, read := range looks {
-			if n := testing.AllocsPerRun(1, read); n > groups/4 {
-				t.Errorf("%s, %s: %.0f allocations for %d groups", day, what, n, groups)
+	metadatatest.VirtualSerial(t, func(t *testing.T) {
+		const groups = 10000
+		c := newLargeCluster(t, groups)
+		count := func(day string, looks map[string]func()) {
+			for what, read := range looks {
+				if n := testing.AllocsPerRun(1, read); n > groups/4 {
+					t.Errorf("%s, %s: %.0f allocations for %d groups", day, what, n, groups)
+				}
 			}
 		}
-	}
-	c.eachScenario(func(day string) { count(day, c.scans()) })
-	c.dropZone("a")
-	looks := c.scans()
-	delete(looks, "snapshot") // it has more to write for reduced groups
-	count("all groups have dropped a zone", looks)
+		c.eachScenario(func(day string) { count(day, c.scans()) })
+		c.dropZone("a")
+		looks := c.scans()
+		delete(looks, "snapshot") // it has more to write for reduced groups
+		count("all groups have dropped a zone", looks)
+	})
 }
 
 // dropZone makes all groups of the first volume drop a zone.
@@ -179,7 +182,7 @@ func (c *largeCluster) dropZone(zone string) {
 }
 
 // TestRepairRoundReleasesLocks checks that lease renewals, heartbeats and commands wait for only a part
-// of a repair round.
+// of a repair round. It runs in real time, because they wait for mutexes.
 func TestRepairRoundReleasesLocks(t *testing.T) {
 	_, n, _ := startOnFakeClock(t)
 	var others sync.WaitGroup
@@ -322,25 +325,27 @@ func BenchmarkIdleVolumes(b *testing.B) {
 // TestNeededNodeWithTheOnlyCopy checks that a single lost node counts as needed if it has a
 // volume's only copy.
 func TestNeededNodeWithTheOnlyCopy(t *testing.T) {
-	_, n, c := startOnFakeClock(t)
-	sixDaemons(t, c)
-	s := spec("v", block.MiB)
-	s.Quorum = metadata.Quorum{Copies: 1, Write: 1, Read: 1}
-	v, err := c.CreateVolume(within(t), s)
-	if err != nil {
-		t.Fatal(err)
-	}
-	o := open(t, c, "v", "g1")
-	pg, err := c.EnsurePG(within(t), v.ID, o.Volume.Epoch, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for at := range six {
-		nodes := n.Nodes(false)
-		nodes[at].Up = false
-		has := nodes[at].ID == pg.Segments[0].Node
-		if got := n.neededNodes(nodes, []metadata.VolumeStatus{{Volume: v}}); got[nodes[at].ID] != has {
-			t.Errorf("node %s is down: needed %v; it has the only copy: %v", nodes[at].ID, got, has)
+	virtual(t, func(t *testing.T) {
+		_, n, c := startOnFakeClock(t)
+		sixDaemons(t, c)
+		s := spec("v", block.MiB)
+		s.Quorum = metadata.Quorum{Copies: 1, Write: 1, Read: 1}
+		v, err := c.CreateVolume(within(t), s)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		o := open(t, c, "v", "g1")
+		pg, err := c.EnsurePG(within(t), v.ID, o.Volume.Epoch, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for at := range six {
+			nodes := n.Nodes(false)
+			nodes[at].Up = false
+			has := nodes[at].ID == pg.Segments[0].Node
+			if got := n.neededNodes(nodes, []metadata.VolumeStatus{{Volume: v}}); got[nodes[at].ID] != has {
+				t.Errorf("node %s is down: needed %v; it has the only copy: %v", nodes[at].ID, got, has)
+			}
+		}
+	})
 }

@@ -14,62 +14,64 @@ import (
 
 // What daemons and gateways report appears in Status, end to end.
 func TestStatusGathersEverything(t *testing.T) {
-	clk, n, c := startOnFakeClock(t)
-	daemons := sixDaemons(t, c)
-	v := create(t, c, "v", 100*block.MiB)
-	o := open(t, c, "v", "g1")
-	pg, err := c.EnsurePG(within(t), v.ID, 1, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	seg := pg.Segments[2]
-	many := []metadata.SegmentHealth{{Segment: pg.Segments[3].ID, State: metadata.CatchingUp, ETA: metadata.ETAUnknown}}
-	for range 2 * statusUnhealthyMax {
-		many = append(many, metadata.SegmentHealth{Segment: seg.ID, State: metadata.Lagging, SCL: 5, Lag: 4096, ETA: metadata.ETAUnknown})
-	}
-	if _, err := c.RenewLease(within(t), metadata.LeaseReport{
-		Volume: v.ID, Epoch: 1, Gateway: "g1", Unhealthy: many, Counters: map[string]uint64{"reads": 7},
-	}); err != nil {
-		t.Fatal(err)
-	}
-	for _, d := range daemons {
-		d.Beat(func(h *metadata.Heartbeat) {
-			h.Used, h.Live, h.Log = 3*block.GiB, block.GiB, 2*block.GiB
-			if d.Reg.Node == seg.Node {
-				h.Segments = []metadata.SegmentReport{{
-					SegmentRef: metadata.SegmentRef{Volume: v.ID, Segment: seg.ID},
-					State:      "scrubbing", Damaged: 4, Rate: 2048,
-				}}
-			}
-		})
-	}
-	clk.Advance(time.Second)
-	st, err := c.Status(within(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	vs := st.Volumes[0]
-	switch {
-	case st.Cluster != n.node.Cluster() || len(st.Members) != 1 || !st.Members[0].Leader || !st.Members[0].Voter:
-		t.Errorf("cluster %v, members %+v", st.Cluster, st.Members)
-	case len(st.Nodes) != 6 || st.Nodes[0].Log != 2*block.GiB || st.Nodes[0].Silent != time.Second || !st.Nodes[0].Up:
-		t.Errorf("nodes %+v", st.Nodes)
-	case vs.Volume.PGs != 1 || !vs.Volume.Leased || vs.Volume.LeaseAge != time.Second || vs.Counters["reads"] != 7:
-		t.Errorf("volume %+v", vs)
-	case vs.UnhealthyTotal != len(many) || len(vs.Unhealthy) != statusUnhealthyMax:
-		t.Errorf("%d of %d unhealthy segments", len(vs.Unhealthy), vs.UnhealthyTotal)
-	case vs.Unhealthy[0].ETA != metadata.ETAUnknown: // its daemon does not report it
-		t.Errorf("unhealthy %+v", vs.Unhealthy[0])
-	case vs.Unhealthy[1].Node != seg.Node || vs.Unhealthy[1].State != metadata.Lagging || vs.Unhealthy[1].ETA != 2*time.Second:
-		t.Errorf("unhealthy %+v", vs.Unhealthy[1])
-	case len(st.Damage) != 1 || st.Damage[0].Node != seg.Node || st.Damage[0].Segment.State != "scrubbing":
-		t.Errorf("damage %+v", st.Damage)
-	case len(st.Problems) == 0 || st.Problems[0].Subject == "":
-		t.Errorf("problems %+v", st.Problems)
-	}
-	if o.Volume.Description != "a test" {
-		t.Errorf("opened %+v", o.Volume)
-	}
+	virtual(t, func(t *testing.T) {
+		clk, n, c := startOnFakeClock(t)
+		daemons := sixDaemons(t, c)
+		v := create(t, c, "v", 100*block.MiB)
+		o := open(t, c, "v", "g1")
+		pg, err := c.EnsurePG(within(t), v.ID, 1, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		seg := pg.Segments[2]
+		many := []metadata.SegmentHealth{{Segment: pg.Segments[3].ID, State: metadata.CatchingUp, ETA: metadata.ETAUnknown}}
+		for range 2 * statusUnhealthyMax {
+			many = append(many, metadata.SegmentHealth{Segment: seg.ID, State: metadata.Lagging, SCL: 5, Lag: 4096, ETA: metadata.ETAUnknown})
+		}
+		if _, err := c.RenewLease(within(t), metadata.LeaseReport{
+			Volume: v.ID, Epoch: 1, Gateway: "g1", Unhealthy: many, Counters: map[string]uint64{"reads": 7},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		for _, d := range daemons {
+			d.Beat(func(h *metadata.Heartbeat) {
+				h.Used, h.Live, h.Log = 3*block.GiB, block.GiB, 2*block.GiB
+				if d.Reg.Node == seg.Node {
+					h.Segments = []metadata.SegmentReport{{
+						SegmentRef: metadata.SegmentRef{Volume: v.ID, Segment: seg.ID},
+						State:      "scrubbing", Damaged: 4, Rate: 2048,
+					}}
+				}
+			})
+		}
+		clk.Advance(time.Second)
+		st, err := c.Status(within(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		vs := st.Volumes[0]
+		switch {
+		case st.Cluster != n.node.Cluster() || len(st.Members) != 1 || !st.Members[0].Leader || !st.Members[0].Voter:
+			t.Errorf("cluster %v, members %+v", st.Cluster, st.Members)
+		case len(st.Nodes) != 6 || st.Nodes[0].Log != 2*block.GiB || st.Nodes[0].Silent != time.Second || !st.Nodes[0].Up:
+			t.Errorf("nodes %+v", st.Nodes)
+		case vs.Volume.PGs != 1 || !vs.Volume.Leased || vs.Volume.LeaseAge != time.Second || vs.Counters["reads"] != 7:
+			t.Errorf("volume %+v", vs)
+		case vs.UnhealthyTotal != len(many) || len(vs.Unhealthy) != statusUnhealthyMax:
+			t.Errorf("%d of %d unhealthy segments", len(vs.Unhealthy), vs.UnhealthyTotal)
+		case vs.Unhealthy[0].ETA != metadata.ETAUnknown: // its daemon does not report it
+			t.Errorf("unhealthy %+v", vs.Unhealthy[0])
+		case vs.Unhealthy[1].Node != seg.Node || vs.Unhealthy[1].State != metadata.Lagging || vs.Unhealthy[1].ETA != 2*time.Second:
+			t.Errorf("unhealthy %+v", vs.Unhealthy[1])
+		case len(st.Damage) != 1 || st.Damage[0].Node != seg.Node || st.Damage[0].Segment.State != "scrubbing":
+			t.Errorf("damage %+v", st.Damage)
+		case len(st.Problems) == 0 || st.Problems[0].Subject == "":
+			t.Errorf("problems %+v", st.Problems)
+		}
+		if o.Volume.Description != "a test" {
+			t.Errorf("opened %+v", o.Volume)
+		}
+	})
 }
 
 // TestStatusFitsIntoAReply checks the size of a status with the maximum number of volumes, each of
@@ -137,37 +139,39 @@ func TestStatusFitsIntoAReply(t *testing.T) {
 // A gateway reports a volume's traffic less often than it renews its lease. The last report is kept
 // until a new epoch begins.
 func TestStatusRemembersTraffic(t *testing.T) {
-	_, _, c := startOnFakeClock(t)
-	sixDaemons(t, c)
-	v := create(t, c, "v", 100*block.MiB)
-	traffic := func() *metadata.Traffic {
-		t.Helper()
-		st, err := c.Status(within(t))
-		if err != nil {
-			t.Fatal(err)
+	virtual(t, func(t *testing.T) {
+		_, _, c := startOnFakeClock(t)
+		sixDaemons(t, c)
+		v := create(t, c, "v", 100*block.MiB)
+		traffic := func() *metadata.Traffic {
+			t.Helper()
+			st, err := c.Status(within(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return st.Volumes[0].Traffic
 		}
-		return st.Volumes[0].Traffic
-	}
-	renew := func(epoch block.VolumeEpoch, tr *metadata.Traffic) {
-		t.Helper()
-		if _, err := c.RenewLease(within(t), metadata.LeaseReport{Volume: v.ID, Epoch: epoch, Gateway: "g1", Traffic: tr}); err != nil {
-			t.Fatal(err)
+		renew := func(epoch block.VolumeEpoch, tr *metadata.Traffic) {
+			t.Helper()
+			if _, err := c.RenewLease(within(t), metadata.LeaseReport{Volume: v.ID, Epoch: epoch, Gateway: "g1", Traffic: tr}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	open(t, c, "v", "g1")
-	if got := traffic(); got != nil {
-		t.Errorf("before it is told: %+v", got)
-	}
-	want := metadata.Traffic{Writes: metadata.Requests{Bytes: 3 * block.MiB, Time: time.Second}}
-	want.Writes.Took[7] = 3
-	renew(1, &want)
-	renew(1, nil)
-	if got := traffic(); got == nil || *got != want {
-		t.Errorf("after it was told: %+v", got)
-	}
-	open(t, c, "v", "g1")
-	renew(2, nil)
-	if got := traffic(); got != nil {
-		t.Errorf("another epoch has that of the former one: %+v", got)
-	}
+		open(t, c, "v", "g1")
+		if got := traffic(); got != nil {
+			t.Errorf("before it is told: %+v", got)
+		}
+		want := metadata.Traffic{Writes: metadata.Requests{Bytes: 3 * block.MiB, Time: time.Second}}
+		want.Writes.Took[7] = 3
+		renew(1, &want)
+		renew(1, nil)
+		if got := traffic(); got == nil || *got != want {
+			t.Errorf("after it was told: %+v", got)
+		}
+		open(t, c, "v", "g1")
+		renew(2, nil)
+		if got := traffic(); got != nil {
+			t.Errorf("another epoch has that of the former one: %+v", got)
+		}
+	})
 }

@@ -1,5 +1,5 @@
-// Package metadatatest provides clients and simulated segment daemons for tests of the metadata
-// service.
+// Package metadatatest provides virtual time, clients and simulated segment daemons for tests of the
+// metadata service.
 package metadatatest
 
 import (
@@ -13,6 +13,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/network/memnet"
 	"github.com/sextantdisk/sextant/internal/ports"
 	"github.com/sextantdisk/sextant/metadata"
 )
@@ -44,6 +45,9 @@ func Client(t testing.TB, addrs ...string) *metadata.Client {
 // FreeAddress reserves an address that a member can keep across restarts.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
+	if n, ok := Network(t).(*memnet.Network); ok {
+		return n.Reserve().String()
+	}
 	at, err := ports.Reserve()
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +83,7 @@ func Open(t testing.TB, c *metadata.Client, volume, gateway string) metadata.Ope
 // ClientWithCerts returns a client with p's certificate, or without TLS if p is nil.
 func ClientWithCerts(t testing.TB, p *certs.Peers, addrs ...string) *metadata.Client {
 	t.Helper()
-	c, err := metadata.Dial(addrs, metadata.Options{Attempt: 2 * time.Second, Peers: p})
+	c, err := metadata.Dial(addrs, metadata.Options{Attempt: 2 * time.Second, Peers: p, Dialer: Network(t).Dial})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -56,6 +56,7 @@ type Consensus interface {
 	Redirect(why string) error
 	OtherLeader() string
 
+	Dial(ctx context.Context, addr string) (net.Conn, error)
 	Members() []metadata.Member
 	Condition() metadata.Condition
 	Join(context.Context, *pb.JoinRequest) error
@@ -167,7 +168,9 @@ func (s *Server) Relay(stream grpc.BidiStreamingServer[pb.RelayFrame, pb.RelayFr
 	if leader == "" || leader != first.GetLeader() {
 		return metadata.ToStatus(s.raft.Redirect("relays only to its current leader"))
 	}
-	conn, err := (&net.Dialer{Timeout: relayDialTimeout}).DialContext(stream.Context(), "tcp", leader)
+	dialing, stop := context.WithTimeout(stream.Context(), relayDialTimeout)
+	conn, err := s.raft.Dial(dialing, leader)
+	stop()
 	if err != nil {
 		return metadata.ToStatus(s.raft.Redirect("cannot reach the leader either: " + err.Error()))
 	}

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"path"
 	"sync"
 	"sync/atomic"
@@ -221,5 +222,6 @@ func (m *member) MostMembers() int                { return 0 }
 func (m *member) Condition() metadata.Condition   { return metadata.Condition{} }
 func (m *member) AppliedIndex() metadata.LogIndex { return 0 }
 
+func (m *member) Dial(context.Context, string) (net.Conn, error)        { return nil, errNoMembers }
 func (m *member) Join(context.Context, *pb.JoinRequest) error           { return errNoMembers }
 func (m *member) RemoveMember(context.Context, string, *pb.Event) error { return errNoMembers }

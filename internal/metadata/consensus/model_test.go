@@ -1,4 +1,4 @@
-//go:build system && !race
+//go:build !race
 
 package consensus
 
@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	membersTime = flag.Duration("members.time", 10*time.Second, "how long members come back from the past")
-	membersSeed = flag.Uint64("members.seed", 0, "repeats a plan (0: a new one)")
+	membersFirst = flag.Uint64("members.first", 1, "the first seed of TestD8MembersReturnWithStaleState")
+	membersN     = flag.Uint64("members.n", 3, "how many seeds it runs")
 )
 
 // fault is what happens to a member's directory while the member is down.
@@ -79,17 +79,24 @@ func (c *modelClient) run(ctx context.Context) {
 // acknowledged may be lost. With an unharmed majority and half of the segment daemons, there must
 // be a leader.
 //
-// The race detector would report the same race as in TestD8ClonedMemberWaits_RunsAlone.
-func TestD8MembersReturnWithStaleState_RunsAlone(t *testing.T) {
+// The race detector would report the same race as in TestD8ClonedMemberWaits.
+func TestD8MembersReturnWithStaleState(t *testing.T) {
 	t.Parallel()
-	seed := *membersSeed
-	if seed == 0 {
-		seed = rand.Uint64()
+	for seed := *membersFirst; seed < *membersFirst+*membersN; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			virtual(t, func(t *testing.T) { runModel(t, seed) })
+		})
 	}
+}
+
+// runModel runs one round for each fault. The seed fixes the plan, but not Raft's random timeouts or
+// the order of goroutines.
+func runModel(t *testing.T, seed uint64) {
 	m := &model{t: t, rand: rand.New(rand.NewPCG(seed, 0))}
 	defer func() {
 		if t.Failed() {
-			t.Logf("repeat: go test -tags system ./internal/metadata/consensus -run %s -members.seed %d\n%s", t.Name(), seed, strings.Join(m.plan, "\n"))
+			t.Logf("repeat: go test ./internal/metadata/consensus -run TestD8MembersReturn -members.first=%d -members.n=1 -count=20\n%s",
+				seed, strings.Join(m.plan, "\n"))
 		}
 	}()
 	m.begin()
@@ -100,29 +107,17 @@ func TestD8MembersReturnWithStaleState_RunsAlone(t *testing.T) {
 	for _, c := range m.callers {
 		calling.Go(func() { c.run(ctx) })
 	}
-	rounds := 0
-	for end := time.Now().Add(*membersTime); (time.Now().Before(end) || rounds < int(faultCount)) && !t.Failed(); rounds++ {
-		m.round(fault(rounds) % faultCount)
+	for _, h := range m.rand.Perm(int(faultCount)) {
+		if m.round(fault(h)); t.Failed() {
+			return
+		}
 	}
-	t.Logf("seed %d: %d rounds, %d volumes", seed, rounds, len(m.created))
-}
-
-// memoryDir returns a temporary directory in memory. An election takes about ten fsyncs, so with this
-// test's short timeout no member can win one while other programs keep the disk busy.
-func memoryDir(t testing.TB) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("/dev/shm", "sextant-member-") //nolint:usetesting // t.TempDir is on a disk
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
 }
 
 func (m *model) begin() {
 	// Snapshots are frequent, so that a member that was down sometimes needs one.
 	m.nodes, m.configs = startCluster(m.t, 3, func(c *Config) {
-		c.Dir, c.Listen, c.Timing.Election = memoryDir(m.t), freeAddress(m.t), 300*time.Millisecond
+		c.Listen, c.Timing.Election = freeAddress(m.t), 300*time.Millisecond
 		c.Timing.SnapshotAfter, c.Timing.SnapshotCheck = 4, 50*time.Millisecond
 	})
 	addrs := addresses(m.nodes)
