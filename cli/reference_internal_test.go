@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -40,7 +41,7 @@ func commandReference(t *testing.T, index, body *strings.Builder, parent string,
 		fmt.Fprintf(body, "\n## sextant %s\n\n%s\n\n```\n%s\n```\n", path, markdownEscaper.Replace(c.Usage), strings.TrimSpace("sextant "+path+" "+c.ArgsUsage))
 		text, examples := splitDescription(c.Description)
 		fmt.Fprintf(body, "\n%s\n\nExamples:\n\n```sh\n%s\n```\n", markdownEscaper.Replace(text), strings.Join(examples, "\n"))
-		flagTable(body, c.VisibleFlags())
+		commandFlags(body, c.VisibleFlags())
 		for _, o := range jsonOutputs()[path] {
 			sample, err := o.sample()
 			testutil.Must(t, err)
@@ -54,19 +55,45 @@ func commandReference(t *testing.T, index, body *strings.Builder, parent string,
 	}
 }
 
+// commonFlags are described once. A command's flag counts as one of them only if its help is the same.
+func commonFlags() []cli.Flag { return daemonFlags(adminFlags()...) }
+
+// commandFlags writes a table of a command's own flags, and the names of its common ones.
+func commandFlags(body *strings.Builder, flags []cli.Flag) {
+	var own []cli.Flag
+	var common []string
+	for _, f := range flags {
+		if slices.ContainsFunc(commonFlags(), func(c cli.Flag) bool { return flagRow(c) == flagRow(f) }) {
+			common = append(common, "`--"+f.Names()[0]+"`")
+		} else {
+			own = append(own, f)
+		}
+	}
+	flagTable(body, own)
+	if len(common) > 0 {
+		fmt.Fprintf(body, "\n[Common flags](#common-flags): %s\n", strings.Join(common, ", "))
+	}
+}
+
 func flagTable(body *strings.Builder, flags []cli.Flag) {
 	if len(flags) > 0 {
 		body.WriteString("\n| flag | meaning |\n| --- | --- |\n")
 	}
 	for _, f := range flags {
-		_, help, _ := strings.Cut(f.String(), "\t")
-		fmt.Fprintf(body, "| `--%s` | %s |\n", f.Names()[0], markdownEscaper.Replace(help))
+		body.WriteString(flagRow(f))
 	}
+}
+
+func flagRow(f cli.Flag) string {
+	_, help, _ := strings.Cut(f.String(), "\t")
+	return fmt.Sprintf("| `--%s` | %s |\n", f.Names()[0], markdownEscaper.Replace(help))
 }
 
 // TestManualReference checks that the command reference matches the program.
 func TestManualReference(t *testing.T) {
 	var index, body strings.Builder
+	body.WriteString("\n## Common flags\n\nEach command lists which of these it accepts.\n")
+	flagTable(&body, commonFlags())
 	for _, g := range commandGroups() {
 		fmt.Fprintf(&index, "\n**%s**\n\n| command | purpose |\n| --- | --- |\n", g.title)
 		commandReference(t, &index, &body, "", g.commands)
