@@ -164,6 +164,34 @@ func TestL9AdviceNamesAnIdleVolume(t *testing.T) {
 	})
 }
 
+// A group that must fence every copy cannot open without one of them, although it has a quorum. Status
+// says how to continue, but only until the group has been opened.
+func TestD15AdviceForAGroupThatFencesEveryCopy(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		d := newOutage(t)
+		pg, err := d.c.PG(within(t), "v", 0, 0)
+		d.must(nil, err)
+		d.must(nil, d.c.ApplyTrust(within(t), d.v.ID, &pg, metadata.TrustPlan{Voters: []int{1, 2, 3, 4, 5}}))
+		d.closed = true
+		lost := pg.Segments[5].Node
+		trusts := func() bool {
+			return slices.ContainsFunc(d.n.Status().Problems, func(p metadata.Problem) bool {
+				return strings.Contains(p.Do, "pg trust v --all --lost "+string(lost))
+			})
+		}
+		if d.lose(lost); !trusts() {
+			t.Errorf("the volume is detached: %v", d.n.Status().Problems)
+		}
+		epoch := open(t, d.c, "v", "g1").Volume.Epoch
+		if d.must(nil, d.c.OpenDone(within(t), d.v.ID, epoch, []block.PGIndex{0})); !trusts() {
+			t.Errorf("the group is not open: %v", d.n.Status().Problems)
+		}
+		if d.must(nil, d.c.OpenDone(within(t), d.v.ID, epoch, nil)); trusts() {
+			t.Errorf("the group is open: %v", d.n.Status().Problems)
+		}
+	})
+}
+
 // TestL6StatusNamesAnUnreachableNode checks that status names an unreachable node, and that
 // placement avoids it.
 func TestL6StatusNamesAnUnreachableNode(t *testing.T) {
