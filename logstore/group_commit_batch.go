@@ -86,7 +86,7 @@ func (b *batch) class() writerClass {
 }
 
 // shortPiece is the largest payload that is copied next to its neighbors, so that the disk gets
-// fewer buffers. Up to this size, a copy costs less (docs/reference/performance.md).
+// fewer buffers. Up to this size, a copy costs less (docs/internals/benchmarks.md).
 const shortPiece = 16 * block.KiB
 
 // encode fills in the batch's header pages and the list of buffers to write. The header and the

@@ -28,7 +28,7 @@ const maxConnsPerBatch = 8
 
 // ackReader is a goroutine that reads write acks from the connections to many segment daemons. The
 // six acks for a write arrive at almost the same time, so it processes all available acks in one
-// batch. See docs/reference/performance.md.
+// batch. See docs/internals/benchmarks.md.
 type ackReader struct {
 	set *pollset.Set
 

@@ -12,7 +12,7 @@ import (
 // maxReadBytes is the maximum size of one READ. A record and a MEND (block repair) have the same
 // limit. A longer read is split into concurrent pieces. One piece can then be read from disk while
 // another is in transit, and received data is still in the CPU cache when its checksum is verified
-// (docs/reference/performance.md).
+// (docs/internals/benchmarks.md).
 const maxReadBytes = int(block.MaxRecordBytes)
 
 // readReq tracks one client read until all its pieces are done. Segments return whole blocks, so a

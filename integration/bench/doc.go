@@ -1,6 +1,6 @@
 // Package bench benchmarks Sextant against other block servers, and against the bounds of the
 // machine, in one run in which they take turns. Absolute numbers vary between runs and machines, but
-// the ratios within a run are stable. docs/reference/performance.md describes the method.
+// the ratios within a run are stable. docs/internals/benchmarks.md describes the method.
 //
 // It does not check correctness (the other integration packages do).
 //

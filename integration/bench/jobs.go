@@ -56,7 +56,7 @@ func (j Job) writePercent() int {
 // Cache is the state of the page caches of a server when a job begins.
 type Cache int
 
-// States of the page caches (docs/reference/performance.md).
+// States of the page caches (docs/internals/benchmarks.md).
 const (
 	// AsLeft leaves the cache as the previous jobs left it.
 	AsLeft Cache = iota

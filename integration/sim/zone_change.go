@@ -107,7 +107,7 @@ func (cl *Cluster) restoreZone(i int, cfg metadata.PGConfig) bool {
 // canOpenWhileRestoring reports whether a group could be opened while it restores its zone, which
 // also needs a write quorum of all six copies. If too many of them are permanently lost, an opening
 // during the change would never finish, and a group that is being opened can neither finish nor
-// cancel its change. docs/operating/troubleshooting.md says when not to restore a zone.
+// cancel its change. docs/operating/lost-quorum.md says when not to restore a zone.
 func (cl *Cluster) canOpenWhileRestoring(cfg metadata.PGConfig) bool {
 	gone := 0
 	for _, s := range cfg.Segments {

@@ -6,7 +6,7 @@
 // spends most of its time in a flush, each daemon thus has three to five useless wake-ups. Eight
 // daemons on two CPUs lose half of the CPU time to this. With a slack of 1 ms, the monitor wakes at
 // most a thousand times a second. That is still ten times as often as necessary, since it preempts
-// goroutines after 10 ms. See docs/reference/performance.md.
+// goroutines after 10 ms. See docs/internals/benchmarks.md.
 //
 // Only the monitor should have the wide slack. Threads that run goroutines sometimes sleep for 3
 // µs before they steal work from another thread, and with a wide slack that work would wait for

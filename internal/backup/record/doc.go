@@ -1,6 +1,6 @@
 // Package record defines what the metadata service stores about a cluster's backup. It has only the
 // types and their protobuf forms. Package ledger applies the rules, and package client calls the
-// service. docs/internals/backup.md states the rules (K1, K2, ...).
+// service. docs/internals/backup.md leads to the rules (K1, K2, ...).
 //
 // All backup packages use these terms:
 //
