@@ -44,7 +44,7 @@ run: ## build, start a development cluster in one process, and print how to atta
 
 # The slowest packages come first, so that all CPUs stay busy to the end.
 test: ## run the tests that need only Go: no root, no other programs
-	RAPID_SEED=1 $(TEST) -parallel $(PARALLEL) -timeout $(TEST_TIMEOUT) ./volume ./internal/metadata/... ./logstore ./cli ./internal/gateway ./...
+	$(TEST) -parallel $(PARALLEL) -timeout $(TEST_TIMEOUT) ./volume ./internal/metadata/... ./logstore ./cli ./internal/gateway ./...
 
 test-system: deps lint ## as root: race detector, real clusters, guests, short torture, mutants; STEPS picks steps of scripts/test-system
 	scripts/test-system $(STEPS)

@@ -50,8 +50,9 @@ func (x *sectors) load(ctx context.Context, conn *stamp.Conn) (stop func() error
 	var wg sync.WaitGroup
 	for i := range sectorWriters {
 		wg.Go(func() {
+			r := rand.New(rand.NewPCG(1, uint64(i)))
 			for ctx.Err() == nil && errs[i] == nil {
-				errs[i] = x.write(conn, i+sectorWriters*rand.IntN(sectorCount/sectorWriters))
+				errs[i] = x.write(conn, i+sectorWriters*r.IntN(sectorCount/sectorWriters))
 			}
 		})
 	}

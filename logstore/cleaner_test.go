@@ -217,7 +217,7 @@ func TestCrashAtEachStepOfCleaning(t *testing.T) {
 	switch {
 	case raceEnabled:
 		every = 24
-	case testutil.System: // scripts/test-system
+	case testutil.Soak:
 		last = 4
 	}
 	for seed := uint64(1); seed <= last; seed++ {

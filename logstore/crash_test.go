@@ -1,23 +1,19 @@
 package logstore
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
-	"math/rand/v2"
-	"runtime"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
-	"github.com/sextantdisk/sextant/internal/invariant"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 var (
 	crashSeed    = flag.Uint64("crash.seed", 0, "run only this seed of the crash tests")
-	crashFirst   = flag.Uint64("crash.first", 0, "TestCrashRandom, TestCrashEncrypted and TestCrashPaged run from this seed on; 0: from a random one in a long run")
-	crashCount   = flag.Int64("crash.n", 0, "crashes of TestCrashRandom; 0: as many as -crash.time allows")
-	crashTime    = flag.Duration("crash.time", 2*time.Second, "how long each of the crash tests goes on")
+	crashFirst   = flag.Uint64("crash.first", 1, "the first seed of the crash tests, unless SEXTANT_SEED is set")
+	crashCount   = flag.Int64("crash.n", 0, "crashes of each crash test; 0: a small sample")
 	crashSubsets = flag.Int("crash.subsets", 1000, "cuts tried at each change of the disk by TestCrashEverySubset")
 )
 
@@ -36,84 +32,51 @@ var (
 func TestCrashEverySubset(t *testing.T) {
 	plan := thorough
 	plan.subsets = *crashSubsets
-	crashScripts(t, 1, 0, plan)
+	crashScripts(t, plan)
 }
 
-// TestCrashRandom is like TestCrashEverySubset, with three cuts per change and many scripts. A
-// short run starts at seed 1, and a long run at a random seed.
-func TestCrashRandom(t *testing.T) { crashScripts(t, firstSeed(), *crashCount, fleeting) }
-
-// firstSeed returns the seed at which the crash tests start.
-func firstSeed() uint64 {
-	if *crashFirst == 0 && (*crashCount > 0 || *crashTime >= 30*time.Second) {
-		return rand.Uint64N(1 << 32)
-	}
-	return max(1, *crashFirst)
-}
+// TestCrashRandom is like TestCrashEverySubset, with three cuts per change and many scripts.
+func TestCrashRandom(t *testing.T) { crashScripts(t, fleeting) }
 
 // TestCrashEncrypted is TestCrashRandom on a disk with both encrypted and unencrypted segments.
 func TestCrashEncrypted(t *testing.T) {
 	plan := fleeting
 	plan.encrypted = true
-	crashScripts(t, firstSeed(), *crashCount, plan)
+	crashScripts(t, plan)
 }
 
 // TestCrashPaged is TestCrashRandom with an index that does not fit in memory.
 func TestCrashPaged(t *testing.T) {
 	plan := fleeting
 	plan.paged = true
-	crashScripts(t, firstSeed(), *crashCount, plan)
+	crashScripts(t, plan)
 }
 
-// TestCrashSeedsThatFailed reruns scripts that once exposed a bug. They reproduce it only as long
-// as the script generator is unchanged. The tests named here reproduce each bug directly.
-func TestCrashSeedsThatFailed(t *testing.T) {
+// crashScripts runs the scripts that once failed the test, and then consecutive ones until there have
+// been -crash.n crashes. Scripts run one at a time, so that every run tries the same crashes.
+func crashScripts(t *testing.T, plan crashPlan) {
 	t.Parallel()
-	for name, seed := range map[string]uint64{
-		"annulled branch counted as complete, TestT14AnnulledBranchIsNoProof": 25,
-		"dropped segment came back, TestT13LostDropDoesNotBringASegmentBack":  35,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			plan := fleeting
-			plan.total, plan.over = new(atomic.Int64), func() bool { return false }
-			(&crasher{t: t, seed: seed, plan: plan}).run(crashOps)
-		})
+	sample := int64(1500)
+	if raceEnabled { // twelve times slower
+		sample = 100
 	}
-}
-
-// crashScripts runs scripts starting at seed from, two at a time, until there have been n crashes.
-// If n is 0, it runs for -crash.time.
-func crashScripts(t *testing.T, from uint64, n int64, plan crashPlan) {
-	var crashes, scripts atomic.Int64
-	start, limit := time.Now(), *crashTime
-	if invariant.Enabled {
-		limit /= 2 // the race detector makes it twelve times slower
-	}
-	plan.total = &crashes
-	plan.over = func() bool {
-		if n > 0 {
-			return crashes.Load() >= n
-		}
-		return time.Since(start) >= limit
+	var crashes atomic.Int64
+	plan.total, plan.over = &crashes, func() bool { return false }
+	run := func(seed uint64) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { (&crasher{t: t, seed: seed, plan: plan}).run(crashOps) })
 	}
 	if *crashSeed != 0 {
-		plan.over = func() bool { return false }
-		(&crasher{t: t, seed: *crashSeed, plan: plan}).run(crashOps)
-		t.Logf("seed %d: %d crashes", *crashSeed, crashes.Load())
+		run(*crashSeed)
 		return
 	}
-	var wg sync.WaitGroup
-	for range min(2, runtime.GOMAXPROCS(0)) {
-		wg.Go(func() {
-			for !t.Failed() && !plan.over() {
-				seed := from + uint64(scripts.Add(1)) - 1
-				t.Run(fmt.Sprint(seed), func(t *testing.T) {
-					(&crasher{t: t, seed: seed, plan: plan}).run(crashOps)
-				})
-			}
-		})
+	for _, seed := range seeds.Failed(t)[t.Name()] {
+		run(seed)
 	}
-	wg.Wait()
-	t.Logf("%d crashes in %d scripts from seed %d on, %v", crashes.Load(), scripts.Load(), from, time.Since(start).Round(time.Millisecond))
+	crashes.Store(0)
+	plan.over = func() bool { return crashes.Load() >= cmp.Or(*crashCount, sample) }
+	first := seeds.First(t, *crashFirst)
+	for seed := first; !t.Failed() && !plan.over(); seed++ {
+		run(seed)
+	}
+	t.Logf("%d crashes from seed %d on", crashes.Load(), first)
 }

@@ -6,6 +6,5 @@ package logstore
 const raceEnabled = true
 
 // part returns how many of n randomized rounds to run. The race detector sees the same code in
-// each, so a few are enough. make test-system runs them all without it, in TestAllOnExt4 and in
-// test-crash.
+// each, so a few are enough. make test runs them all without it.
 func part(n int) int { return max(1, n/4) }

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/logstore/format"
 	"github.com/sextantdisk/sextant/logstore/internal/blockmap"
 )
@@ -298,7 +299,7 @@ func TestUnalignedPayloadIsWritten(t *testing.T) {
 // their images above the floor.
 func TestStateMachine(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	seeds.Check(t, func(rt *rapid.T) {
 		seed := rapid.Uint64().Draw(rt, "seed")
 		r := rng(seed)
 		fs := newDisk()

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -95,7 +96,7 @@ func TestAddressesAreChecked(t *testing.T) {
 
 // An id survives conversion to the wire form and back, and an id of the wrong length is refused.
 func TestIDsSurvive(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		id := block.SegmentID(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "id"))
 		got, err := metadata.IDFromPB[block.SegmentID]("segment", metadata.IDToPB(id))
 		if err != nil || got != id {

@@ -59,6 +59,8 @@ type fixture struct {
 	named map[string]time.Time // when each snapshot was requested
 	// gateway is the index of the gateway that the writer uses.
 	gateway int
+	// writers counts the writers, so that each has its own seed.
+	writers uint64
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -72,7 +74,9 @@ func newFixture(t *testing.T) *fixture {
 
 // writer returns a writer for a volume whose initial contents are base.
 func (s *fixture) writer(volume string, base []byte) *writer {
-	return &writer{base: base, dial: func() (*stamp.Conn, error) { return stamp.Dial(s.Context(), s.c.URI(s.gateway, volume)) }}
+	s.writers++
+	return &writer{base: base, random: rand.New(rand.NewPCG(1, s.writers)),
+		dial: func() (*stamp.Conn, error) { return stamp.Dial(s.Context(), s.c.URI(s.gateway, volume)) }}
 }
 
 // some makes n random changes.
@@ -157,9 +161,9 @@ func TestK1EverySecondIsRestorable(t *testing.T) {
 	if last.Before(written) {
 		t.Errorf("the last restore point is at %v, and a snapshot was taken after %v", last, written)
 	}
-	times := []time.Time{first, last}
+	times, random := []time.Time{first, last}, rand.New(rand.NewPCG(1, 2))
 	for range seconds {
-		times = append(times, first.Add(rand.N(last.Sub(first))))
+		times = append(times, first.Add(time.Duration(random.Int64N(int64(last.Sub(first))))))
 	}
 	for _, at := range times {
 		m, err := h.At(at)
@@ -420,7 +424,7 @@ func (s *fixture) timeClones() {
 	defer s.store.faultless.Store(false)
 	took := make([]time.Duration, *clones)
 	for i := range took {
-		<-time.After(rand.N(time.Second)) // desynchronize from the gateway's 1 s timers
+		<-time.After(time.Duration(s.w.random.Int64N(int64(time.Second)))) // desynchronize from the gateway's 1 s timers
 		began := time.Now()
 		s.run("volume", "clone", "v", fmt.Sprintf("timed-%d", i))
 		took[i] = time.Since(began).Round(time.Millisecond)

@@ -4,7 +4,6 @@ package backup
 
 import (
 	"bytes"
-	"crypto/rand"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 // dirFixture is a cluster with a volume v, which is backed up to a directory.
@@ -33,7 +33,7 @@ func newDirFixture(t *testing.T) *dirFixture {
 func (s *dirFixture) scribble(at block.ByteCount) *stamp.Conn {
 	s.Helper()
 	data := make([]byte, block.MiB)
-	rand.Read(data)
+	seeds.Fill(data)
 	conn, err := stamp.Dial(s.Context(), s.c.URI(0, "v"))
 	if err == nil {
 		err = conn.Write(data, block.Offset(at))

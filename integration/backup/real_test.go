@@ -4,7 +4,6 @@ package backup
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,6 +18,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -42,7 +42,7 @@ func newRealFixture(t *testing.T, server string) *fixture {
 	s.run("backup", "check", direct)
 	s.run("volume", "create", "v", "--size", volumeSize.String(), "--pg-size", groupSize.String(), "--copies", "3", "--write-quorum", "2", "--read-quorum", "2")
 	s.w = s.writer("v", make([]byte, volumeSize))
-	rand.Read(s.w.base[:20*block.MiB])
+	seeds.Fill(s.w.base[:20*block.MiB])
 	conn, err := s.w.dial()
 	must(t, err)
 	s.w.conn = conn

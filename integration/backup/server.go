@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -52,10 +53,15 @@ func proxyTo(server string) http.Handler {
 // withFaults serves a handler as a store.
 func withFaults(t *testing.T, good http.Handler) *store {
 	s := &store{}
+	var mu sync.Mutex
+	random := rand.New(rand.NewPCG(1, 2))
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.requests.Add(1)
 		<-time.After(time.Duration(s.pace.Load()))
-		switch n := rand.N(40); {
+		mu.Lock()
+		n := random.IntN(40)
+		mu.Unlock()
+		switch {
 		case s.faultless.Load():
 			good.ServeHTTP(w, r)
 		case s.down.Load(), n < 2:

@@ -4,7 +4,6 @@ package backup
 
 import (
 	"bytes"
-	"crypto/rand"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -44,7 +44,7 @@ func newUpgrade(t *testing.T) *upgrade {
 	cluster.Install(t, cluster.BuildCommit(t, backupRelease), u.program)
 	u.c = cluster.Start(t, cluster.Options{Binary: u.program, Gateways: 2, Extra: map[string][]string{"segment": {"--log-file-size", "8MiB"}}})
 	u.run("cluster", "set", "backup="+u.dir, "backup-every=1s")
-	rand.Read(u.initial)
+	seeds.Fill(u.initial)
 	for _, name := range []string{"v", "idle", "source"} {
 		u.run("volume", "create", name, "--size", upgradeSize.String(), "--pg-size", upgradePG.String())
 		conn, err := stamp.Dial(t.Context(), u.c.URI(0, name))

@@ -23,6 +23,7 @@ type writer struct {
 	trims   bool   // trim instead of zeroing; a copy need not apply trims
 	conn    *stamp.Conn
 	dial    func() (*stamp.Conn, error)
+	random  *rand.Rand
 	changes []change
 }
 
@@ -32,12 +33,12 @@ const largest = 96 << 10
 // step makes one random change. If the gateway dies, step retries on the next gateway. Until the
 // retry succeeds, the volume may hold either the old or the new data.
 func (w *writer) step() error {
-	n := rand.N(largest) + 1
-	c := change{at: rand.N(len(w.base) - n), n: n, fill: byte(rand.N(255) + 1), began: time.Now()}
-	if rand.N(6) == 0 {
+	n := w.random.IntN(largest) + 1
+	c := change{at: w.random.IntN(len(w.base) - n), n: n, fill: byte(w.random.IntN(255) + 1), began: time.Now()}
+	if w.random.IntN(6) == 0 {
 		c.fill = 0
 	}
-	if c.fill == 0 || rand.N(3) == 0 { // whole blocks, as file systems write
+	if c.fill == 0 || w.random.IntN(3) == 0 { // whole blocks, as file systems write
 		c.at, c.n = c.at/block.Size*block.Size, max(block.Size, c.n/block.Size*block.Size)
 	}
 	data := slices.Repeat([]byte{c.fill}, c.n)

@@ -35,7 +35,7 @@ type trial struct {
 
 // The general tests of each area.
 const (
-	logCrashes round = "./logstore -run ^TestCrash(EverySubset|Random)$ -crash.time 8s"
+	logCrashes round = "./logstore -run ^TestCrash(EverySubset|Random)$ -crash.n 10000"
 	logOthers  round = "./logstore -skip ^(TestCrash(EverySubset|Random)|TestAllOnExt4)$"
 	logFormat  round = "./logstore/format"
 
@@ -75,7 +75,7 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.AcceptAfterFence:          "./segmentd -run ^TestR2",
 	mutant.CreateSegmentUnchecked:    "./segmentd -run ^TestR2",
 	mutant.OldMembershipAccepted:     "./segmentd/segment",
-	mutant.UnhydratedCounts:          "./volume/quorum",
+	mutant.UnhydratedCounts:          "./volume/quorum -run ^TestR25UnhydratedIsNotCountedForData$",
 	mutant.RecoveryTrustsSmallerSet:  "./volume/quorum",
 	mutant.SyncPointBeforeInstall:    "./volume/quorum",
 	mutant.ChangeInRecovery:          "./metadata/state",
@@ -180,7 +180,7 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.OriginWins:                "./volume -run ^TestK15",
 	mutant.HoleInOrigin:              "./volume -run ^TestK15",
 	mutant.FillOverwrites:            "./volume -run ^TestK17",
-	mutant.OriginReadWithoutLease:    "./volume -run ^TestK18 -count 5", // repeated: a slow gateway may have stopped by itself
+	mutant.OriginReadWithoutLease:    "./volume -run ^TestK18",
 	mutant.CompleteBeforeCopied:      "./volume -run ^TestK19OriginIsKept",
 	mutant.CompleteBeforeDescriptors: "./internal/metadata/leader -run ^TestK22",
 
@@ -242,7 +242,7 @@ var slow = []mutant.Mutant{mutant.ResentEntriesRejected, mutant.LaterTermIgnored
 // baselines select the tests that must pass with the mutants compiled in but none enabled. In
 // packages that are not listed, all tests must pass.
 var baselines = []round{
-	"./logstore -run ^TestCrash(EverySubset|Random)$ -crash.time 1s",
+	"./logstore -run ^TestCrash(EverySubset|Random)$ -crash.n 500",
 	"./integration/sim -run ^Test(Protocol$|D|FrozenRuns$) -sim.first 1 -sim.n 100",
 	"./segmentd -run ^TestR2",
 	"./internal/backup/model -run ^TestCases$",

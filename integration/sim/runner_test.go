@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 // runKind is a kind of simulation run. Each seed yields one run of each family.
@@ -78,10 +80,7 @@ type runner struct {
 // run executes the runs, and logs the statistics of each family. It fails the test on a violation.
 func (r *runner) run(t *testing.T) {
 	t.Helper()
-	if *runsFlag > 0 || *timeFlag >= 30*time.Second {
-		r.first = cmp.Or(r.first, 1+rand.Uint64N(1<<40))
-	}
-	r.first = cmp.Or(*firstFlag, r.first, 1)
+	r.first = cmp.Or(*firstFlag, r.first, seeds.First(t, 1))
 	r.totals = make([]Stats, len(r.kinds))
 	start := time.Now()
 	var workers sync.WaitGroup

@@ -3,9 +3,9 @@
 package torture
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 var (
@@ -36,14 +37,16 @@ func TestFrozenPhases(t *testing.T) {
 			t.Fatalf("found %d of the scenarios %v", len(all), sample)
 		}
 		runScenarios(t, binary, seed, busy, all)
+		for _, named := range scenarios(seed, 0) {
+			for _, failed := range seeds.Failed(t)[t.Name()+"/"+named.name] {
+				runScenarios(t, binary, failed, busy, slices.DeleteFunc(scenarios(failed, 128*block.MiB), func(s scenario) bool { return s.name != named.name }))
+			}
+		}
 		return
 	}
-	l, s := promised, *seed
+	l, s := promised, cmp.Or(*seed, seeds.First(t, 1))
 	if *frozenBusy {
 		l = busy
-	}
-	if s == 0 {
-		s = rand.Uint64()
 	}
 	for start, round := time.Now(), time.Duration(0); !t.Failed() && (round == 0 || time.Since(start)+round/2 < *frozenTime); s++ {
 		began := time.Now()

@@ -38,6 +38,8 @@ type Config struct {
 	Paged bool
 	// Older, if not empty, is the program of an earlier release. One segment daemon of each zone runs it.
 	Older string
+	// MinChapters is the number of chapters that run even if For has passed.
+	MinChapters int
 	// Say logs the progress of the run.
 	Say func(format string, args ...any)
 }
@@ -103,7 +105,7 @@ func Run(ctx context.Context, cfg Config) (Summary, error) {
 		_, err = w.Cluster.Sextant(ctx, "cluster", "set", "repair-after="+repairAfter.String())
 	}
 	start := time.Now()
-	for err == nil && time.Since(start) < cfg.For {
+	for err == nil && (r.sum.Chapters < cfg.MinChapters || time.Since(start) < cfg.For) {
 		c := r.planner.next(cfg.Chapter)
 		if err = r.chapter(ctx, c); err != nil {
 			err = fmt.Errorf("chapter %d: %w", c.Number, err)

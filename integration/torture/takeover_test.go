@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
 )
 
@@ -74,7 +74,13 @@ func (h *holder) read(t *testing.T, of *holder) (found counters) {
 // random faults. What each successor reads first must contain every write that its predecessor ever had
 // acknowledged, and must be unchanged after the faults have ended.
 func TestU3TakeoversUnderFaults(t *testing.T) {
-	s := cmp.Or(*seed, rand.Uint64())
+	t.Parallel()
+	for _, s := range seeds.For(t, cmp.Or(*seed, 1), 1) {
+		t.Run(fmt.Sprint(s), func(t *testing.T) { takeoversUnderFaults(t, s) })
+	}
+}
+
+func takeoversUnderFaults(t *testing.T, s uint64) {
 	w := startEnvironment(t, Config{Seed: s, Binary: cluster.Build(t), Dir: t.TempDir(), Small: vfstest.Ext4(t, smallDisk)})
 	chapter := (&planner{seed: s}).next(defaultChapter)
 	t.Logf("repeat the plan with -torture.seed %d\n%v", s, chapter)

@@ -5,22 +5,21 @@ package torture
 import (
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
 )
 
 var (
-	seed  = flag.Uint64("torture.seed", 0, "the plan's seed, or 0 for a random one; its lowest five bits turn on TLS, encrypted volumes, spare nodes, chained writes and a tiny index cache")
+	seed  = flag.Uint64("torture.seed", 0, "the plan's seed, or 0 for the usual ones; its lowest five bits turn on TLS, encrypted volumes, spare nodes, chained writes and a tiny index cache")
 	older = flag.String("torture.older", "", "a released commit, which half of the segment daemons run")
-	long  = flag.Duration("torture.time", 2*time.Minute, "how long chapters begin")
+	long  = flag.Duration("torture.time", 0, "how long chapters begin, after the first two")
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -31,10 +30,21 @@ const smallDisk = 1 * block.GiB
 // TestTorture injects random faults into a cluster, and checks that no acknowledged write is lost
 // and no read is stale (I1, I7, R3, R14, B7).
 func TestTorture(t *testing.T) {
-	s := *seed
-	if s == 0 {
-		s = rand.Uint64()
+	const everyFeature = 31
+	for _, s := range planSeeds(t, everyFeature) {
+		t.Run(fmt.Sprint(s), func(t *testing.T) { torture(t, s) })
 	}
+}
+
+// planSeeds returns the value of -torture.seed, or else the test's usual seeds.
+func planSeeds(t *testing.T, fixed uint64) []uint64 {
+	if *seed != 0 {
+		return []uint64{*seed}
+	}
+	return seeds.For(t, fixed, 1)
+}
+
+func torture(t *testing.T, s uint64) {
 	dir, err := os.MkdirTemp("", "sextant-torture-") //nolint:usetesting // it is kept when the test fails
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +54,7 @@ func TestTorture(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := Config{
-		Seed: s, For: *long, Binary: cluster.Build(t), Dir: dir, Small: vfstest.Ext4(t, smallDisk), Say: t.Logf,
+		Seed: s, For: *long, MinChapters: 2, Binary: cluster.Build(t), Dir: dir, Small: vfstest.Ext4(t, smallDisk), Say: t.Logf,
 		TLS: s&1 != 0, Encrypted: s&2 != 0, Spares: s&4 != 0, Chained: s&8 != 0, Paged: s&16 != 0,
 	}
 	if *older != "" {

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 var (
@@ -107,7 +108,7 @@ func TestE2NoncesAreUnique(t *testing.T) {
 			Next:  Count(rapid.Uint64Range(0, uint64(MaxCount-1)).Draw(t, name)),
 		}, block.KeyNumber(rapid.Uint8().Draw(t, name))}
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		a, b := draw(t, "a"), draw(t, "b")
 		same := rapid.Uint8Range(0, 15).Draw(t, "same") // most nonces of a gateway differ in one field only
 		if same&1 != 0 {

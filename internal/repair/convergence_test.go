@@ -10,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/repair"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -150,11 +151,7 @@ func (w *scenario) fullNodesBeside(id block.NodeID) (full int) {
 // actions. At the end one node is lost and all others are healthy. Every group must then return to
 // six copies, and all movement must stop.
 func TestRepairConverges(t *testing.T) {
-	seeds := []uint64{1082776026908} // needs the rebalance
-	for i := range uint64(*worlds) {
-		seeds = append(seeds, *firstWorld+i)
-	}
-	for _, seed := range seeds {
+	for _, seed := range seeds.For(t, *firstWorld, *worlds) {
 		w := newScenario(t, seed)
 		for range 12 {
 			w.randomEvent()

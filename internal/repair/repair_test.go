@@ -13,6 +13,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/repair"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -51,7 +52,7 @@ func TestDeadNodeIsRebuilt(t *testing.T) {
 // TestH5ChangeBeginsOnlyWithFourCompleteCopies checks that a repair needs four complete copies, and
 // that a change that is not needed for safety needs all other copies to be complete.
 func TestH5ChangeBeginsOnlyWithFourCompleteCopies(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	seeds.Check(t, func(rt *rapid.T) {
 		c := newCluster(t, 4)
 		c.fill(20, 4)
 		c.fail("a1")

@@ -28,6 +28,15 @@ func Patience() time.Duration {
 	return 2 * time.Minute
 }
 
+// Limit returns the time to allow for something that takes at most d on an idle machine. Only the
+// soak tier has an idle machine. Elsewhere the limit detects a hang, and tests assert causes.
+func Limit(d time.Duration) time.Duration {
+	if Soak {
+		return d
+	}
+	return max(d, Patience())
+}
+
 // Must fails the test immediately if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()

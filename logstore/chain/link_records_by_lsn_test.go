@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 // eventLog records the events of a chain: "+1.2" for join, "-1.2" for leave, "=1.2" for settle and
@@ -248,7 +249,7 @@ func TestR21JumpDropsAnAnnulledBranch(t *testing.T) {
 
 // A jump is equivalent to adding all existing records to a new chain with that floor.
 func TestR21JumpQuick(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		recs := tree(t)
 		var c, want Chain[int]
 		m := mirror{t: t}

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 // modelChain is a reference model of a chain: a set of records, from which every result is
@@ -122,7 +123,7 @@ func tree(t *rapid.T) []Entry[int] {
 // TestR16QuickAgainstDefinition checks after each step that Chain agrees with the reference model
 // on the SCL, the path and the annulled records.
 func TestR16QuickAgainstDefinition(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		recs := tree(t)
 		order := rapid.SliceOfN(rapid.IntRange(0, len(recs)-1), 1, 3*len(recs)).Draw(t, "arrivals")
 		var c Chain[int]

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 // fakeIndex is an Index that records the calls it receives.
@@ -304,7 +305,7 @@ func TestR21RoundsBuildOnTheOneBefore(t *testing.T) {
 // exactly if its latest runs cover it, all its blocks are at least as new as its LSN, and Lowest
 // never decreases.
 func TestR21StateQuick(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		x, s := &fakeIndex{}, State{}
 		s.Begin(x, Mark{LSN: 0, Copies: 0})
 		have := map[int]block.Count{} // blocks received in order, from the leaf's start

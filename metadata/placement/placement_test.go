@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/placement"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -139,7 +140,7 @@ func drawQuorum(t *rapid.T) metadata.Quorum {
 }
 
 func TestChoiceIsTheBestOfAll(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		zones := rapid.IntRange(1, 5).Draw(t, "zones")
 		count := rapid.IntRange(0, 11).Draw(t, "nodes")
 		var all []metadata.Node
@@ -194,7 +195,7 @@ func check(t *rapid.T, all []metadata.Node, got []block.NodeID, q metadata.Quoru
 		t.Fatalf("choice %v has load %v, the best has %v", got, is, least)
 	}
 	shuffled := slices.Clone(all)
-	rand.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
+	rand.New(rand.NewPCG(1, 2)).Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
 	again, err := placement.Choose(shuffled, q)
 	if err != nil || !slices.Equal(got, again) {
 		t.Fatalf("in another order: %v, %v instead of %v", again, err, got)

@@ -15,6 +15,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 	"github.com/sextantdisk/sextant/s3sync/view"
@@ -388,7 +389,7 @@ func (s fixedClock) Now() time.Time { return s.now }
 // TestK1RestorePoints checks that each complete restore point reads as the volume did at that time,
 // despite gateway crashes and however far behind the backup was.
 func TestK1RestorePoints(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		w := &world{t: t, store: view.Volume{Store: memstore.New(), Cluster: block.ClusterID{1}, ID: block.VolumeID{1}},
 			states: map[pack.MomentNumber][][groupBlocks]byte{}, build: pack.NewBuilder(), mayGo: map[pack.MomentNumber]bool{},
 			named: map[pack.MomentNumber]bool{}, times: map[pack.MomentNumber]time.Duration{}}
@@ -483,7 +484,7 @@ func (w *world) compare(v *view.View, want [][groupBlocks]byte) {
 
 // TestMerge checks that the last change of each block wins.
 func TestMerge(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		var changes []Change
 		want := map[block.Index]byte{}
 		for i := range rapid.IntRange(0, 12).Draw(t, "changes") {

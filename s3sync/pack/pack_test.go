@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 func from(b []byte) Fetch {
@@ -46,7 +47,7 @@ var sample = Info{
 
 // TestPack checks that a pack's contents are read back by group, block and restore point.
 func TestPack(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		b := NewBuilder()
 		b.Plain = rapid.Bool().Draw(t, "plain")
 		b.Begin(100)

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
@@ -17,7 +18,7 @@ import (
 // be restored, and the lost pack is reported. The next gateway continues after the intact part,
 // with restore point numbers that were never used.
 func TestK9LostPack(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		w := &world{t: t, volume: newVolume(t, 2), state: map[place]byte{}, states: map[pack.MomentNumber]map[place]byte{}}
 		var names []pack.Name
 		before := map[pack.Name]pack.MomentNumber{} // the last restore point before each pack
@@ -68,7 +69,7 @@ func TestK9LostPack(t *testing.T) {
 // blocks are lost, and reads all others correctly. No reader gets stale data.
 func TestDamageLeavesOtherBlocksReadable(t *testing.T) {
 	found := 0
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		w := &world{t: t, volume: newVolume(t, 2), state: map[place]byte{}, states: map[pack.MomentNumber]map[place]byte{}}
 		var last, name pack.Name
 		for n := range pack.Number(4) {

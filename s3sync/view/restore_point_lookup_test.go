@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -108,7 +109,7 @@ func numbers(all []pack.Moment) (n []pack.MomentNumber) {
 
 // TestK35LookupsByTheClock compares lookups with a scan of all points, under clock steps and gaps.
 func TestK35LookupsByTheClock(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		b, clock := newBare(t), 500
 		var all []pack.Moment
 		draw := func() []pack.Moment {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/crypt"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
@@ -160,7 +161,7 @@ func (w *world) epoch(e block.VolumeEpoch) {
 // TestK9History checks that a volume reads correctly at each complete restore point, whatever
 // fenced gateways and lost packs have left in the store.
 func TestK9History(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		w := &world{t: t, volume: newVolume(t, 2), state: map[place]byte{}, states: map[pack.MomentNumber]map[place]byte{}}
 		for e := range block.VolumeEpoch(rapid.IntRange(1, 4).Draw(t, "epochs")) {
 			deposed := w.last
@@ -269,7 +270,7 @@ func (w *world) look(v *View, want map[place]byte) {
 // TestK15ChildrenReadThrough checks that a volume reads as its origin plus its own changes, also if
 // the origin has an origin itself.
 func TestK15ChildrenReadThrough(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		w := &world{t: t, volume: newVolume(t, 1), state: map[place]byte{}, states: map[pack.MomentNumber]map[place]byte{}}
 		for child := range byte(3) {
 			w.epoch(1)

@@ -6,6 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 // model is a random model of a machine's peers. Their logs reach back to arbitrary points, they
@@ -177,7 +178,7 @@ func (w *model) deliver() {
 //   - The chain resumes only when all leaves have arrived.
 //   - After a successful pull, the segment has everything that a live peer could supply.
 func TestR22PullQuick(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		w := &model{t: t, inFlight: map[Peer]int{}}
 		lsn := func(name string, lo, hi int) block.LSN { return block.LSN(rapid.IntRange(lo, hi).Draw(t, name)) }
 		for range rapid.IntRange(0, 5).Draw(t, "peers") {

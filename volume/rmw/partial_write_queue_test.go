@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 func edit(b block.Index, began time.Duration) *Item {
@@ -97,7 +98,7 @@ func TestB5WaitingItemsExpire(t *testing.T) {
 // B1: for any order of arrivals and completions, edits of one block never run concurrently,
 // overlapping changes take effect in arrival order, and no item is left at the end.
 func TestB1OrderQuick(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		var e Edits
 		var came, issued, active []*Item
 		isEdit := map[*Item]bool{}

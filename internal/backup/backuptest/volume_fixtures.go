@@ -1,13 +1,13 @@
 package backuptest
 
 import (
-	"crypto/rand"
 	"encoding/binary"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -49,7 +49,7 @@ func (c *Cluster) Upload(v metadata.Volume, n int) []Stored {
 	_, err = c.Gate.Confirm(ctx, c.Store)
 	c.must(err)
 	var random [8]byte
-	rand.Read(random[:])
+	seeds.Fill(random[:])
 	r := c.Record(v.ID)
 	r, err = c.Records.Begin(ctx, r, record.Begin{Opening: opened.Volume.Epoch, Writer: record.Writer(binary.LittleEndian.Uint64(random[:]) | 1), Follows: r.Head})
 	c.must(err)
@@ -72,7 +72,7 @@ func (c *Cluster) Put(v metadata.Volume, s record.Session, follows record.Head, 
 			m.Origin = &pack.Origin{Cluster: o.Cluster, Volume: o.Volume, Moment: o.Moment, Time: o.Time, LSN: o.LSN}
 		}
 		data := make([]byte, block.Size)
-		rand.Read(data)
+		seeds.Fill(data)
 		b.Begin(number)
 		run := pack.Run{Block: block.Index(number), Count: 1, Kind: pack.Data, Moment: number, Sums: []block.Sum{block.Checksum(data)}}
 		c.must(b.Add(1, m.LSN-1, m.LSN, []pack.Version{{Run: run, Data: data}}))

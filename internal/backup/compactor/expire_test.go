@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
@@ -58,7 +59,7 @@ func (w *harness) keepsPromise() {
 func TestK36RetentionIsKeptAndBounded(t *testing.T) {
 	policies := []retention.Policy{{All: time.Minute}, {All: day}, {All: time.Hour, Days: 3 * day}, {All: day, Days: 4 * day, Weeks: 15 * day}}
 	pauses := []time.Duration{0, time.Minute, 5 * time.Hour, day, 3 * day, 20 * day}
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		w := newHarness(t, rapid.SampledFrom(policies).Draw(t, "policy"))
 		w.edit = func(m *pack.Moment) {
 			if m.Number > 1 && rapid.IntRange(0, 5).Draw(t, "incomplete") == 0 {

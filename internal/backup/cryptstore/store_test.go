@@ -3,7 +3,6 @@ package cryptstore
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"os"
 	"slices"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/dir"
@@ -39,7 +39,7 @@ func newKey(t testing.TB, holders ...holder.Holder) (Key, WrappedKey) {
 
 func random(n int) []byte {
 	b := make([]byte, n)
-	rand.Read(b)
+	seeds.Fill(b)
 	return b
 }
 

@@ -13,6 +13,8 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 	"time"
+
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 var (
@@ -72,8 +74,12 @@ func (o outcome) report(t *testing.T, again string) {
 // TestRandomWorlds runs worlds that are drawn from seeds.
 func TestRandomWorlds(t *testing.T) {
 	began, n, simulated := time.Now(), 0, time.Duration(0)
-	for ; *timeFlag == 0 && n < *countFlag || time.Since(began) < *timeFlag; n++ {
-		seed := *firstFlag + uint64(n)
+	failed, first := seeds.Failed(t)[t.Name()], seeds.First(t, *firstFlag)
+	for ; *timeFlag == 0 && n < len(failed)+*countFlag || time.Since(began) < *timeFlag; n++ {
+		seed := first + uint64(n-len(failed))
+		if n < len(failed) {
+			seed = failed[n]
+		}
 		if !t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			o := simulate(t, seed, (*world).random)
 			simulated += o.lasted / 1000
@@ -82,14 +88,14 @@ func TestRandomWorlds(t *testing.T) {
 			return
 		}
 	}
-	t.Logf("%d worlds from seed %d, of %d days on average, in %v", n, *firstFlag, simulated/time.Duration(n)*1000/day, time.Since(began).Round(time.Second))
+	t.Logf("%d worlds from seed %d, of %d days on average, in %v", n, first, simulated/time.Duration(n)*1000/day, time.Since(began).Round(time.Second))
 }
 
 var encryptFlag = flag.Bool("model.encrypt", false, "encrypt the stores of all worlds")
 
 // TestK53EncryptedWorlds runs random worlds whose stores are encrypted.
 func TestK53EncryptedWorlds(t *testing.T) {
-	for seed := *firstFlag; seed < *firstFlag+2; seed++ {
+	for _, seed := range seeds.For(t, *firstFlag, 2) {
 		simulate(t, seed, func(w *world) {
 			w.encryptStores()
 			w.random()
@@ -147,7 +153,7 @@ func TestClocksStepIndependently(t *testing.T) {
 
 // TestK54RandomWorlds copies the stores of worlds that are drawn from seeds.
 func TestK54RandomWorlds(t *testing.T) {
-	for seed := *firstFlag; seed < *firstFlag+uint64(*countFlag); seed++ {
+	for _, seed := range seeds.For(t, *firstFlag, *countFlag) {
 		simulate(t, seed, standbyRandom).report(t, fmt.Sprintf("-run TestK54RandomWorlds -model.first %d -model.n 1", seed))
 	}
 }

@@ -2,7 +2,6 @@ package restore_test
 
 import (
 	"bytes"
-	"crypto/rand"
 	"errors"
 	"io"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -161,7 +161,7 @@ func TestK38StreamedExportReportsDamage(t *testing.T) {
 		w, _, last := f.create("v")
 		last.Number, last.Time = last.Number+1, last.Time.Add(time.Second)
 		data, b := make([]byte, block.Size), pack.NewBuilder()
-		rand.Read(data)
+		seeds.Fill(data)
 		b.Begin(last.Number)
 		f.must(b.Add(0, 0, 1, []pack.Version{{Run: pack.Run{Count: 1, Moment: last.Number, Kind: pack.Data, Sums: []block.Sum{block.Checksum(data)}},
 			Data: data}}))

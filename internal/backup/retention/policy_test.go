@@ -6,6 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
 
@@ -38,7 +39,7 @@ func stateAt(points []pack.Moment, t time.Time) (n pack.MomentNumber) {
 func TestK36PromisedTimesKeepTheirPoint(t *testing.T) {
 	pauses := []time.Duration{time.Second, time.Hour, 11 * time.Hour, day, 3 * day, 8 * day, 100 * day}
 	periods := rapid.SampledFrom([]time.Duration{0, time.Minute, day, 7 * day, 30 * day, 90 * day})
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		p := Policy{All: periods.Draw(t, "all"), Days: periods.Draw(t, "days"), Weeks: periods.Draw(t, "weeks")}
 		now := time.Unix(1e9, 0).UTC()
 		var all, kept []pack.Moment

@@ -18,13 +18,14 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clustertest"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
 var (
 	firstSeed = flag.Uint64("controller.seed", 1, "first seed of the random test")
-	seeds     = flag.Uint64("controller.seeds", 2, "number of seeds of the random test")
+	seedCount = flag.Int("controller.seeds", 2, "number of seeds of the random test")
 )
 
 // model is the oracle: what CSI requires the cluster to contain after a sequence of calls.
@@ -241,7 +242,7 @@ func (r *randomRun) step() {
 
 func TestCallsCanBeRepeatedReorderedAndInterrupted(t *testing.T) {
 	t.Parallel()
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	for _, seed := range seeds.For(t, *firstSeed, *seedCount) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			r := &randomRun{fixture: start(t, clustertest.Options{}), random: rand.New(rand.NewPCG(seed, 0))}
 			r.model = r.observe()

@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -20,15 +19,20 @@ import (
 
 	"github.com/sextantdisk/sextant/attach"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // TestRandomCalls makes calls in any order, repeats them, and crashes the plugin in them, while the
 // node is fenced and rebooted. A model predicts each status, the mounts, and the data that pods see.
 func TestRandomCalls(t *testing.T) {
-	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("RAPID_SEED"), fmt.Sprint(rand.Uint64())), 10, 64)
-	testutil.Must(t, err)
-	t.Logf("to repeat this run, set RAPID_SEED=%d", seed)
+	for _, seed := range seeds.For(t, 1, 1) {
+		t.Logf("to repeat this run, set SEXTANT_SEED=%d", seed)
+		randomCalls(t, seed)
+	}
+}
+
+func randomCalls(t *testing.T, seed uint64) {
 	for i := range 9 {
 		fs := []fileSystem{ext4, xfs, rawBlock}[i%3]
 		t.Run(string(fs), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/repair"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -82,7 +83,7 @@ func TestH21UsedBytes(t *testing.T) {
 // TestH21SharesAddUp checks that the totals equal the sum of each node's latest reports, whatever
 // it reported earlier, and however often it restarted, went down or came back.
 func TestH21SharesAddUp(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	seeds.Check(t, func(t *rapid.T) {
 		h := newUsageTotals()
 		for range 30 {
 			id, boot := block.NodeID(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "node")), block.Boot(rapid.IntRange(1, 2).Draw(t, "boot"))

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 )
 
 // modelSettled is a reference model of Settled, built from maps.
@@ -50,7 +51,7 @@ type machine struct {
 }
 
 func TestSettledMatchesModel(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	seeds.Check(t, func(rt *rapid.T) {
 		m := &machine{t: rt, want: modelSettled{map[block.Index]settledBlock{}, map[int]block.LSN{}}}
 		m.is.Gone = func(Location) { m.gone++ }
 		for range rapid.IntRange(1, 60).Draw(rt, "steps") {
@@ -243,7 +244,7 @@ func (m *machine) reload() {
 
 // TestRecentMatchesModel compares Recent with a plain list of versions per block.
 func TestRecentMatchesModel(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	seeds.Check(t, func(rt *rapid.T) {
 		var r Recent
 		want := map[block.Index][]Version{} // oldest first
 		spread := block.Index(rapid.SampledFrom([]int{1, 7, 8, LeafBlocks}).Draw(rt, "spread"))
