@@ -4,7 +4,6 @@ package integration
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,7 +23,7 @@ const (
 	readyEmpty = 5 * time.Second
 	readyUsed  = 2 * time.Second
 	// readyFull is the limit for a directory with 1 GiB in six copies. Opening it reads the headers
-	// of the whole log, which is slow on a machine that is busy with other tests.
+	// of the whole log.
 	readyFull = 10 * time.Second
 	// usedBytes is how much data the directory holds for readyUsed.
 	usedBytes = 64 * block.MiB
@@ -48,39 +47,15 @@ func startDev(tb testing.TB, dir string) (d *cluster.Daemon, uri func() string) 
 	return d, func() string { return "nbd://" + d.Addr("nbd") + "/default" }
 }
 
-// schedulerTimes returns the CPU time of a process, and the longest that any one of its threads has
-// spent waiting for a CPU. The threads' waits overlap, so their sum would be too generous. Both times
-// are 0 if the kernel does not keep these statistics.
-func schedulerTimes(pid int) (ran, queued time.Duration) {
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
-	for _, path := range threads {
-		var r, q time.Duration
-		text, _ := os.ReadFile(path) // a thread that has exited counts as 0
-		if _, err := fmt.Sscan(string(text), &r, &q); err == nil {
-			ran, queued = ran+r, max(queued, q)
-		}
-	}
-	return ran, queued
-}
-
-// mustBeReady checks that a daemon starts within the limit. Time that it spent waiting for a CPU does
-// not count, provided that its own CPU time is within the limit. Other tests may also keep the disk
-// busy, so the best of three attempts counts.
+// mustBeReady restarts a daemon, which takes at most the given time on an idle machine. logstore's
+// TestOpenOfAnEmptyDirectoryDoesNotWait checks the cause.
 func mustBeReady(tb testing.TB, d *cluster.Daemon, within time.Duration) {
 	tb.Helper()
-	for range 3 {
-		start := time.Now()
-		if err := d.Restart(tb.Context()); err != nil {
-			tb.Fatal(err)
-		}
-		took := time.Since(start)
-		ran, queued := schedulerTimes(d.Pid())
-		tb.Logf("ready after %v; it ran for %v, and waited %v for a CPU", took, ran, queued)
-		if took <= within || max(took-queued, ran) <= within {
-			return
-		}
+	start := time.Now()
+	testutil.Must(tb, d.Restart(tb.Context()))
+	if took := time.Since(start); took > testutil.Limit(within) {
+		tb.Errorf("ready after %v, want at most %v", took, within)
 	}
-	tb.Errorf("ready later than %v after each of three starts", within)
 }
 
 // TestDevServes tests the single process of `make run`. It must start in time on an empty
@@ -95,7 +70,6 @@ func TestDevServes(t *testing.T) {
 	d.Kill()
 	mustBeReady(t, d, readyUsed)
 	mustReadBack(t, uri(), few)
-	t.Parallel() // only the starts above are timed tightly enough for other tests to disturb
 
 	image, back := randomFile(t, imageBytes, 3), filepath.Join(t.TempDir(), "back")
 	start := time.Now()

@@ -5,7 +5,6 @@ package integration
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -145,7 +144,7 @@ func TestU4TakeoverFromAFrozenGateway(t *testing.T) {
 }
 
 // TestU4TakeoverFromADeadGatewayIsQuick checks that 'volume hold --force' takes under 5 s, also for a
-// clone that still reads from its origin. A slow attempt is repeated, in case the machine was busy.
+// clone that still reads from its origin. No gateway runs meanwhile, so the command cannot wait for one.
 func TestU4TakeoverFromADeadGatewayIsQuick(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{})
 	sextant, m := operator(t, c)
@@ -178,10 +177,8 @@ func TestU4TakeoverFromADeadGatewayIsQuick(t *testing.T) {
 		return took
 	}
 	for _, kind := range []string{"clone", "volume"} {
-		for attempt := 1; takeOver(fmt.Sprint(kind, attempt), kind == "clone") >= 5*time.Second; attempt++ {
-			if attempt == 3 {
-				t.Fatalf("three takeovers of a %s took 5 s or more", kind)
-			}
+		if took := takeOver(kind+"1", kind == "clone"); took > testutil.Limit(5*time.Second) {
+			t.Errorf("the takeover of a %s took %v", kind, took)
 		}
 	}
 }

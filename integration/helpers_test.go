@@ -22,6 +22,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -55,6 +56,7 @@ func mustCreateSized(tb testing.TB, c *cluster.Cluster, name, size, pgSize strin
 // command, uses at most a quarter of the time and leaves the CPUs to the daemons.
 func await(tb testing.TB, within time.Duration, what string, done func() bool) {
 	tb.Helper()
+	within = testutil.Limit(within)
 	for end := time.Now().Add(within); ; {
 		asked := time.Now()
 		if done() {

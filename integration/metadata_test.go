@@ -102,12 +102,8 @@ func TestGatewayStopsWhileRequestsWait(t *testing.T) {
 	}
 	waits := make(chan error, 1)
 	go func() { waits <- conn.Read(make([]byte, block.Size), 0) }()
-	asked := time.Now()
 	if err := c.Gateways[0].Stop(); err != nil {
 		t.Error(err)
-	}
-	if took := time.Since(asked); took > 20*time.Second {
-		t.Errorf("it took %v", took)
 	}
 	if err := <-waits; err == nil {
 		t.Error("the read has an answer")

@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 const (
@@ -102,7 +103,7 @@ func growthWrites(t *testing.T, conn *stamp.Conn) (images [][]byte) {
 		}
 		took := time.Since(start)
 		t.Logf("first write to group %d after %v", pg, took)
-		if took > firstWrite {
+		if took > testutil.Limit(firstWrite) {
 			t.Errorf("the first write to group %d took %v", pg, took)
 		}
 		if err := conn.Write(image, at); err != nil {

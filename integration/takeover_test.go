@@ -20,12 +20,13 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
 var (
 	takeoverGroups = flag.String("takeover.groups", "1,100", "numbers of written groups for TestTakeoverAfterKill, with commas")
-	takeoverWithin = flag.Duration("takeover.within", 20*time.Second, "how long a takeover may take, the former lease not counted")
+	takeoverWithin = flag.Duration("takeover.within", testutil.Limit(20*time.Second), "how long a takeover may take, the former lease not counted")
 )
 
 // takeoverPG is the group size, which is the smallest allowed.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 	"github.com/sextantdisk/sextant/logstore/format"
@@ -102,7 +103,7 @@ func TestT14IdleLogGetsItsSyncMark(t *testing.T) {
 	cfg := small()
 	cfg.Clock = c
 	s := open(t, fs, cfg)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.Patience())
 	defer cancel()
 	chainOf(t, create(t, s, 1), 2)
 	must(t, c.AwaitRunning(ctx, 1))

@@ -3,22 +3,27 @@
 package logstore
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/vfs"
+	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 )
 
+// Open leaves the zero-filling of the first log file to the background. The clock stands still here,
+// so that filling stops at its first pause.
 func TestOpenOfAnEmptyDirectoryDoesNotWait(t *testing.T) {
-	start := time.Now()
-	s, err := Open(vfs.OS(), t.TempDir(), diskA, Config{})
-	took := time.Since(start)
+	var written atomic.Uint64
+	disk := faultfs.Wrap(vfs.OS())
+	disk.Add(faultfs.Rule{Ops: faultfs.Write, Rot: func(p []byte, _ vfs.Offset) { written.Add(uint64(len(p))) }})
+	s, err := Open(disk, t.TempDir(), diskA, Config{Clock: clock.NewFake(time.Time{})})
 	must(t, err)
-	g := create(t, s, 1)
-	chainOf(t, g, 10)
-	must(t, s.Close())
-	if took > 2*time.Second { // 100 ms on a quiet disk; on a busy one, zero-filling 256 MiB would exceed this
-		t.Fatalf("opening took %v", took)
+	chainOf(t, create(t, s, 1), 10)
+	if n := block.ByteCount(written.Load()); n == 0 || n > 8*block.MiB {
+		t.Errorf("opening the store and appending ten records wrote %v, want at most 8 MiB", n)
 	}
-	t.Logf("opening an empty directory took %v", took)
+	must(t, s.Close())
 }

@@ -262,8 +262,9 @@ func TestR10PendingIsBounded(t *testing.T) {
 // service confirms the epoch (protocol §2.4).
 func TestR14ReadsStopWithTheLease(t *testing.T) {
 	s := newSystem(t)
-	s.hold = 4 * time.Second
-	g := s.open()
+	s.hold = time.Second
+	c := newPausableClock().stop()
+	g := s.openOn(c)
 	g.write(0, fill('a', block.Size))
 	g.awaitComplete(0, all...)
 	for _, k := range all[1:] {
@@ -271,14 +272,9 @@ func TestR14ReadsStopWithTheLease(t *testing.T) {
 	}
 	g.wantBytes(0, fill('a', block.Size)) // five of six are down (B5)
 	s.meta.set(func() { s.meta.err = block.Errorf(block.Unavailable, "cut off") })
-	x := g.v.groups.get(0)
-	eventually(t, "the lease to run out", func() bool {
-		x.mu.Lock()
-		defer x.mu.Unlock()
-		return !x.mu.machine.MayReturn(g.v.now(), g.v.confirmedAt())
-	})
+	c.stopped.Add(int64(quorum.LeaseTerm))
 	w, _ := g.h.startRead(0, block.Size)
-	wantKind(t, w.err(t), block.Unavailable)
+	wantKind(t, c.runUntil(t, w), block.Unavailable)
 	w, b := g.h.startRead(0, block.Size)
 	if !w.pending() {
 		t.Fatal("a read past the lease is answered")
@@ -299,16 +295,13 @@ func TestR14CloseReportsWhetherLeasesExpired(t *testing.T) {
 	if c := s.meta.closed; len(c) != 1 || c[0].Epoch != 1 || !c[0].ReadLeasesExpired {
 		t.Fatalf("closed with %+v", c)
 	}
-	s.nodes[5].kill() // so that not all members can be fenced
-	g = s.open()
-	began := time.Now()
+	s.nodes[5].kill()                       // so that not all members can be fenced
+	g = s.openOn(newPausableClock().stop()) // a wait for leases would never end
 	g.wantBytes(0, fill('a', block.Size))
-	if took := time.Since(began); took > quorum.LeaseWait {
-		t.Errorf("waited %v after a clean shutdown", took)
-	}
+	g.write(0, fill('a', block.Size))
 	g.stop() // an unclean shutdown
+	began := time.Now()
 	g = s.open()
-	began = time.Now()
 	g.write(0, fill('b', block.Size))
 	if took := time.Since(began); took < quorum.LeaseTerm {
 		t.Errorf("answered a write %v after the opening, within the former lease", took)
@@ -392,10 +385,11 @@ func TestB5RequestsTimeOutWithoutQuorum(t *testing.T) {
 // fails, or completes if the metadata service returns in time.
 func TestB5PlacementTimesOut(t *testing.T) {
 	s := newSystem(t)
-	s.hold = 3 * time.Second
-	g := s.open()
+	s.hold = time.Second
+	c := newPausableClock().stop()
+	g := s.openOn(c)
 	s.meta.set(func() { s.meta.err = block.Errorf(block.Unavailable, "no leader") })
-	wantKind(t, g.h.startWrite(0, fill('a', block.Size)).err(t), block.Unavailable)
+	wantKind(t, c.runUntil(t, g.h.startWrite(0, fill('a', block.Size))), block.Unavailable)
 	w := g.h.startWrite(0, fill('b', block.Size))
 	trim := newTestWaiter()
 	g.h.Trim(0, block.Size, trim) // queued behind the write that places the group
@@ -406,7 +400,7 @@ func TestB5PlacementTimesOut(t *testing.T) {
 	}
 	g.wantBytes(0, fill(0, block.Size))
 	s.meta.set(func() { s.meta.err = block.Errorf(block.NoSpace, "too few zones") })
-	wantKind(t, g.h.startWrite(block.Offset(testPG), fill('a', block.Size)).err(t), block.NoSpace)
+	wantKind(t, c.runUntil(t, g.h.startWrite(block.Offset(testPG), fill('a', block.Size))), block.NoSpace)
 	s.meta.set(func() { s.meta.err = block.Errorf(block.Fenced, "epoch 1 is over") })
 	wantKind(t, g.h.startWrite(block.Offset(testPG), fill('a', block.Size)).err(t), block.Fenced)
 }

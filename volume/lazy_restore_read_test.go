@@ -262,21 +262,22 @@ func TestK18OriginAnswersUnderTheLease(t *testing.T) {
 	p := newFakeOrigin(rand.New(rand.NewPCG(18, 18)), 4)
 	s := newSystem(t)
 	s.setOrigin(p)
-	p.gone = 1 // so that nothing is filled
-	old := s.open()
+	s.meta.deaf = 1 // the first gateway can place no group, so no segment tells it of its successor
+	c := newPausableClock().stop()
+	old := s.openOn(c)
 	at := block.Offset(2 * testPG)
 	old.wantBytes(at, p.image[at:][:block.Size])
-	s.meta.set(func() { s.meta.deaf = old.v.Epoch() })
-	young := s.open()
-	young.write(at, fill('n', block.Size))
-	w, got := old.h.startRead(at, block.Size)
-	select {
-	case err := <-w.c:
-		if err == nil && got.Bytes()[0] != 'n' {
-			t.Fatalf("a gateway that was cut off reads %02x, its successor has written %02x", got.Bytes()[0], 'n')
-		}
-	case <-time.After(3 * time.Second): // it waits for a lease that it cannot get
+	c.stopped.Store(0)
+	s.open().write(at, fill('n', block.Size))
+	w, _ := old.h.startRead(at, block.Size)
+	old.v.leaseWaiters.mu.Lock()
+	waiting := len(old.v.leaseWaiters.mu.unsure)
+	old.v.leaseWaiters.mu.Unlock()
+	if waiting == 0 {
+		t.Error("a gateway that was cut off reads its origin without waiting for a lease")
 	}
+	s.meta.set(func() { s.meta.deaf = 0 })
+	wantKind(t, w.err(t), block.Fenced)
 }
 
 // TestK19OriginIsKeptUntilAllIsCopied checks that a volume keeps its origin as long as any part is

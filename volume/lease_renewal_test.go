@@ -26,8 +26,7 @@ func (s *system) cutOffMetadata() {
 // successor.
 func TestR3RefusedWriteEndsTheVolume(t *testing.T) {
 	s := newSystem(t)
-	s.hold = 3 * time.Second
-	former := s.open()
+	former := s.openOn(newPausableClock().stop()) // its lease does not expire
 	former.write(0, fill('a', block.Size))
 	s.cutOffMetadata()
 	s.open().wantBytes(0, fill('a', block.Size))
@@ -52,8 +51,7 @@ func TestR3IdleVolumeEnds(t *testing.T) {
 // sent on the record connections arrives.
 func TestR3RefusedReadEndsTheVolume(t *testing.T) {
 	s := newSystem(t)
-	s.hold = 3 * time.Second
-	former := s.open()
+	former := s.openOn(newPausableClock().stop()) // its lease does not expire
 	former.write(0, fill('a', block.Size))
 	former.awaitComplete(0, all...)
 	s.cutOffMetadata()
@@ -137,6 +135,21 @@ func (m *pausableClock) Elapsed() time.Duration {
 		return time.Duration(at)
 	}
 	return m.Clock.Elapsed() + time.Duration(m.slept.Load())
+}
+
+// stop stops the clock, so that no lease or timeout expires. Timers still fire.
+func (m *pausableClock) stop() *pausableClock {
+	m.stopped.Store(int64(m.Elapsed()))
+	return m
+}
+
+// runUntil lets a stopped clock run until a request has completed, and returns the request's error.
+func (m *pausableClock) runUntil(t *testing.T, w *testWaiter) error {
+	t.Helper()
+	m.slept.Store(m.stopped.Load() - int64(m.Clock.Elapsed()))
+	m.stopped.Store(0)
+	defer m.stop()
+	return w.err(t)
 }
 
 // TestR14SuspendedTimeCounts checks that a lease expires while the gateway's machine is suspended.

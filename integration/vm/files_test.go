@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // TestDamageIsFound corrupts the blocks of fio's files while the disk is detached. The verify step
@@ -106,7 +107,7 @@ func nbdkit(t *testing.T, plugin ...string) Volume {
 // await waits until something listens at addr.
 func await(t *testing.T, addr string) {
 	t.Helper()
-	deadline := time.After(10 * time.Second)
+	deadline := time.After(testutil.Patience())
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {

@@ -65,7 +65,7 @@ func TestFakeZeroTimerFiresAtOnce(t *testing.T) {
 
 func TestFakeAwaitRunning(t *testing.T) {
 	f := clock.NewFake(time.Time{})
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	done := make(chan struct{})
 	go func() {

@@ -7,6 +7,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // TestClientsLeaveTheReserveAlone opens 200 descriptors. With a limit of 260, the reserve is 65. A
@@ -50,7 +52,7 @@ func TestClientsLeaveTheReserveAlone(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer nc.Close()
-			_ = nc.SetReadDeadline(time.Now().Add(10 * time.Second))
+			_ = nc.SetReadDeadline(time.Now().Add(testutil.Patience()))
 			if !c.in {
 				if _, err := nc.Read(make([]byte, 1)); err != io.EOF {
 					t.Fatalf("a connection that takes the reserve is not closed: %v", err)

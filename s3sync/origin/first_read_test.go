@@ -11,6 +11,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
@@ -131,7 +132,7 @@ func TestFirstRead(t *testing.T) {
 			t.Fatalf("what was written last: %d", to[0])
 		}
 		t.Logf("the first block of %v in %d packs: %v", block.ByteCount(*groups)*groupSize(), int(number)+logPacks, c)
-		if c.waited+c.cpu > 2*time.Second {
+		if c.waited > 2*time.Second || c.waited+c.cpu > testutil.Limit(2*time.Second) {
 			t.Error("want at most 2 s")
 		}
 		if err := o.Read(t.Context(), last, 100, to); err != nil || to[0] != 1 {

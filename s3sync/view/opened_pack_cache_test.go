@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -83,7 +84,7 @@ func TestListsConcurrently(t *testing.T) {
 	s := memstore.New()
 	v := Volume{Store: s, Cluster: block.ClusterID{1}, ID: block.VolumeID{2}}
 	putNumbered(t, v, 1)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.Patience())
 	defer cancel()
 	var both sync.WaitGroup
 	both.Add(2)

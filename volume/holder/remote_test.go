@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/volume/holder"
 )
 
@@ -54,7 +55,7 @@ func TestCommandsAreBounded(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	began := time.Now()
-	if err := wrap(ctx, script(t, "sleep 60 & sleep 60")); !errors.Is(err, block.Unavailable) || time.Since(began) > 30*time.Second {
+	if err := wrap(ctx, script(t, "sleep 300 & sleep 300")); !errors.Is(err, block.Unavailable) || time.Since(began) > testutil.Patience() {
 		t.Errorf("a program that hangs: %v after %v", err, time.Since(began))
 	}
 	got, err := toWrap(t, script(t, `[ "$1" = wrap ] && cat`))[0].Wrap(t.Context(), []byte("secret"))

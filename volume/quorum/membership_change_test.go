@@ -101,6 +101,10 @@ func TestR25UnhydratedIsNotCountedForData(t *testing.T) {
 	if _, _, ok := c.Recover([]Answer{{0, 9, false}, {1, 9, false}, {6, 0, false}}); ok {
 		t.Error("two of the old set are taken for a fence of it")
 	}
+	// Both sets are fenced, but the last record is only on members 2 to 5, and 5 has lost it.
+	if point, _, ok := c.Recover([]Answer{{0, 8, false}, {1, 8, false}, {5, 0, true}, {6, 0, false}}); ok {
+		t.Errorf("the empty segment completes a read quorum, which recovers to %v", point)
+	}
 }
 
 // TestR25BothSetsAcknowledge checks that four members of only one set are not enough.

@@ -86,7 +86,7 @@ var demos = []demo{{
 	},
 }, {
 	name: "open", summary: "time the opening of log stores of 10, 20 and 50 GiB; needs 70 GB",
-	tests: []string{"./logstore -run TestOpenTimes -timeout 20m -open.gib 10,20,50"},
+	tests: []string{"./logstore -run=^$ -bench OpenTimes -benchtime 1x -timeout 20m -open.gib 10,20,50"},
 }, {
 	name: "outage", summary: "take five of nine machines down: nothing is rebuilt, and status explains why",
 	options: []option{{"for", "15m", "how long they are down"}},

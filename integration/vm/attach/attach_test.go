@@ -13,6 +13,7 @@ import (
 
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/vm"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 func TestMain(m *testing.M) {
@@ -51,7 +52,7 @@ func TestFilesystems(t *testing.T) {
 			}
 		}
 	}
-	if d, ok := steps["large-mkfs"]; !ok || d > maxLargeMkfs {
+	if d, ok := steps["large-mkfs"]; !ok || d > testutil.Limit(maxLargeMkfs) {
 		t.Errorf("mkfs of 1 TiB took %v, want at most %v", d, maxLargeMkfs)
 	}
 	t.Logf("steps: %v", steps)

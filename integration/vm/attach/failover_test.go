@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/integration/vm"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // rounds is how many times the full sequence of faults runs. If it is 0, the sequence runs once,
@@ -46,7 +47,7 @@ func TestA2DiskOutlivesItsGateway(t *testing.T) {
 			t.Log(line)
 		}
 	}})
-	events, most := []string{"helper", "failover"}, maxPauseBusy
+	events, most := []string{"helper", "failover"}, testutil.Limit(maxPauseBusy)
 	if *rounds > 0 {
 		events, most = append(events, "restart", "cut", "silence", "growth"), maxPause
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/vm"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -147,10 +148,13 @@ func start(t *testing.T, o vm.Options) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(done); took > maxShutdown {
+	if took := time.Since(done); took > testutil.Limit(maxShutdown) {
 		t.Errorf("the guest took %v to shut down", took)
 	}
 	_, end, _ := strings.Cut(out.Console, "@@ status")
+	if strings.Contains(end, "timed out") {
+		t.Errorf("the shutdown waited for a timeout:\n%s", end)
+	}
 	unmounted, detached := strings.Index(end, "(nbd0): unmounting"), strings.Index(end, "vol1 is detached")
 	if unmounted < 0 || detached < unmounted {
 		t.Errorf("the disk is not unmounted and then detached:\n%s", end)
