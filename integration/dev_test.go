@@ -62,6 +62,7 @@ func mustBeReady(tb testing.TB, d *cluster.Daemon, within time.Duration) {
 // directory, advertise the documented features to third-party tools, store and return a 256 MiB
 // image, and keep it across a kill.
 func TestDevServes(t *testing.T) {
+	t.Parallel()
 	d, uri := startDev(t, t.TempDir())
 	mustBeReady(t, d, readyEmpty)
 	describes(t, uri())

@@ -146,6 +146,7 @@ func TestU4TakeoverFromAFrozenGateway(t *testing.T) {
 // TestU4TakeoverFromADeadGatewayIsQuick checks that 'volume hold --force' takes under 5 s, also for a
 // clone that still reads from its origin. No gateway runs meanwhile, so the command cannot wait for one.
 func TestU4TakeoverFromADeadGatewayIsQuick(t *testing.T) {
+	t.Parallel()
 	c := cluster.Start(t, cluster.Options{})
 	sextant, m := operator(t, c)
 	sextant("cluster", "set", "backup="+t.TempDir())

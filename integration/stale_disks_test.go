@@ -81,6 +81,7 @@ const lengthRecorded = 2500 * time.Millisecond
 // with every acknowledged write (D1). With three copies the metadata service remembers the disk's
 // log length (D2, D3), and the volume waits for a copy that is not stale.
 func TestStaleDiskHidesNoWrite(t *testing.T) {
+	t.Parallel()
 	const old, missing = 1, 2 // the daemon that is rolled back, and the one that misses the last write
 	for _, x := range []struct {
 		name   string

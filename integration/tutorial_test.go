@@ -72,6 +72,7 @@ make() { scripts/$1 > make.log 2>&1 & until grep -qs ^ready make.log; do sleep 0
 // compares the output. The shell has a network namespace of its own, so the default ports are free,
 // and a PID namespace, so no daemon outlives it.
 func TestManualCommandsWork(t *testing.T) {
+	t.Parallel()
 	root, err := cluster.ModuleRoot()
 	testutil.Must(t, err)
 	binary := cluster.Build(t)

@@ -12,6 +12,7 @@ import (
 // The buffered reader returns the same bytes as its source, for any sizes of reads and of arriving
 // data.
 func TestReaderMatchesItsSource(t *testing.T) {
+	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
 	input := make([]byte, 1<<20)
 	for i := range input {
@@ -77,6 +78,7 @@ func (r *randomReader) Read(p []byte) (int, error) {
 // A partial header is not a clean end of the stream, and a source that returns nothing is not
 // retried forever.
 func TestReaderErrors(t *testing.T) {
+	t.Parallel()
 	d := &reader{src: bytes.NewReader([]byte("abc")), buf: make([]byte, 100)}
 	if _, err := d.next(4); err != io.ErrUnexpectedEOF {
 		t.Errorf("half a header: %v", err)

@@ -17,6 +17,7 @@ import (
 // first connection are waiting for memory. The first connection must be closed by the time the
 // second is open, and none of its remaining requests may start. Other clients are not affected.
 func TestA6ReconnectDropsEarlierRequests(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	s, b := serve(t, limitToTwo(held))
 	old, other, nameless := session(t, s, "disk/me"), session(t, s, "disk/other"), session(t, s, "disk")
@@ -49,6 +50,7 @@ func TestA6ReconnectDropsEarlierRequests(t *testing.T) {
 // TestA6ClientsThatComeBackAtOnce checks that exactly one of many concurrent connections for the
 // same attachment survives.
 func TestA6ClientsThatComeBackAtOnce(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	const count = 20
 	var all []*client
@@ -70,6 +72,7 @@ func TestA6ClientsThatComeBackAtOnce(t *testing.T) {
 // name it shares, is alive. Once the original is gone, the clone gets the export, as the original
 // would after a reboot.
 func TestA6ClonedMachineIsRefused(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	first := session(t, s, "disk/me/1")
 	second := hello(t, s)
@@ -97,6 +100,7 @@ func (b certifiedReaders) Open(ctx context.Context, caller nbd.Caller, name stri
 }
 
 func TestL15ReaderDoesNotDisplaceWriter(t *testing.T) {
+	t.Parallel()
 	ca := certstest.NewCA(t, "ca")
 	f, _ := ca.Gateway()
 	s, _ := serve(t, func(c *nbd.Config, b *nbdtest.Backend) { c.TLS, c.Backend = f.TLS(), certifiedReaders{b} })
@@ -112,6 +116,7 @@ func TestL15ReaderDoesNotDisplaceWriter(t *testing.T) {
 }
 
 func TestL15HolderStaysAfterTwoDisplacements(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	holder := session(t, s, "disk/me")
 	for range 2 {
@@ -134,6 +139,7 @@ func TestL15HolderStaysAfterTwoDisplacements(t *testing.T) {
 // TestA6NamedExportHasOneConnection checks that a client is not invited to open
 // a second connection, which would end its first.
 func TestA6NamedExportHasOneConnection(t *testing.T) {
+	t.Parallel()
 	const canMultiConn = 1 << 8
 	s, _ := serve(t, nil)
 	for name, want := range map[string]bool{"disk": true, "ro": true, "disk/a": false, "ro/a": false, "disk/b/1": false} {

@@ -25,6 +25,7 @@ func (r *countingSocket) Control(f func(fd uintptr)) error {
 // D12: a new connection checks each idle older connection only once. There may be a thousand, and
 // every new connection checks all of them.
 func TestD12IdlePriorConnIsCheckedOnce(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -65,6 +66,7 @@ func TestD12IdlePriorConnIsCheckedOnce(t *testing.T) {
 // TestN11UnavailableIsNotUnknown checks that an unavailable volume is not reported as unknown. A
 // client would report that the volume does not exist, and might stop retrying.
 func TestN11UnavailableIsNotUnknown(t *testing.T) {
+	t.Parallel()
 	for kind, want := range map[block.Kind]replyType{
 		block.NotFound: repErrUnknown, block.Unavailable: repErrShutdown, block.Closed: repErrShutdown, block.Held: repErrPolicy, block.Invalid: repErrInvalid,
 	} {
@@ -76,6 +78,7 @@ func TestN11UnavailableIsNotUnknown(t *testing.T) {
 
 // D12: TCP keepalive is enabled, so that the server notices when a client's machine has rebooted.
 func TestD12KeepAlive(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -37,6 +37,7 @@ func do(b *nbdtest.Backend, r *nbd.Request) {
 // waiting for memory, or were not yet read, are dropped. This holds for a clean close and for a
 // reset, whether it happens during the wait or just as the wait ends.
 func TestD12DeadClientsRequestsAreDropped(t *testing.T) {
+	t.Parallel()
 	for _, reset := range []bool{false, true} {
 		held := make(chan *nbd.Request, 100)
 		s, b := serve(t, limitToTwo(held))
@@ -65,6 +66,7 @@ func TestD12DeadClientsRequestsAreDropped(t *testing.T) {
 // D12: a device can check whether the client is still connected. If it is not, the request is
 // completed without effect, and the buffered requests are dropped.
 func TestD12DeviceChecksForDisconnect(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	s, b := serve(t, holding(held))
 	c := session(t, s, "disk")
@@ -83,6 +85,7 @@ func TestD12DeviceChecksForDisconnect(t *testing.T) {
 // wait too. They are executed after everything that the older one has sent. Reads continue, and
 // neither connection is closed.
 func TestD12WritesWaitForOlderConnections(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	s, b := serve(t, limitToTwo(held))
 	old := session(t, s, "disk")
@@ -126,6 +129,7 @@ func TestD12WritesWaitForOlderConnections(t *testing.T) {
 // D12: if a client opened all its connections before any of them had to wait, as nbd-client -C 4
 // does, they never wait for each other.
 func TestD12ParallelConnectionsDoNotWait(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	s, b := serve(t, limitToTwo(held))
 	var all []*client
@@ -148,6 +152,7 @@ func TestD12ParallelConnectionsDoNotWait(t *testing.T) {
 // D12: an older connection that always has unread data, and always waits for memory, delays a newer
 // connection's write only until the data that was sent earlier has been read.
 func TestD12BusyConnectionDelaysWritesBriefly(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	s, b := serve(t, limitToTwo(held))
 	old := session(t, s, "disk")

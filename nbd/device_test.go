@@ -38,6 +38,7 @@ func (d grown) Size() block.ByteCount { return block.ByteCount(d.of.size.Load())
 // TestGrownExportIsServedToItsEnd checks that a connection that was opened before the export grew
 // can access the new range.
 func TestGrownExportIsServedToItsEnd(t *testing.T) {
+	t.Parallel()
 	g := &growing{}
 	s, _ := serve(t, func(cfg *nbd.Config, b *nbdtest.Backend) { g.Backend, cfg.Backend = b, g })
 	c, half := session(t, s, "disk"), uint64(diskSize/2)
@@ -74,6 +75,7 @@ func (d timed) Took(op nbd.Op, n block.ByteCount, took time.Duration, e nbd.Errn
 // A Timed device is told about its requests even if the server has no Metrics. A request that was
 // never answered is not reported.
 func TestTimedDeviceGetsLatencies(t *testing.T) {
+	t.Parallel()
 	b := &timedBackend{}
 	s, _ := serve(t, func(cfg *nbd.Config, disk *nbdtest.Backend) {
 		b.Backend, cfg.Backend = disk, b
@@ -112,6 +114,7 @@ func (l *lines) String() string {
 
 // An operator whose file system has just gone read-only can find the reason in the log.
 func TestNoSpaceErrorsAreLogged(t *testing.T) {
+	t.Parallel()
 	var log lines
 	s, _ := serve(t, func(c *nbd.Config, b *nbdtest.Backend) {
 		c.Log = slog.New(slog.NewTextHandler(&log, nil))

@@ -33,6 +33,7 @@ func stallable(t *testing.T, held int64, queued bool) (*conn, net.Conn) {
 // Only a client that has read nothing for the whole period is disconnected. Of several such
 // clients, the one that holds the most memory goes first.
 func TestEvictorPicksTheStalledClient(t *testing.T) {
+	t.Parallel()
 	small, _ := stallable(t, 10, true)
 	large, _ := stallable(t, 50, true)
 	reading, client := stallable(t, 400, true)

@@ -14,6 +14,7 @@ import (
 )
 
 func TestN1UnknownClientFlagsDrop(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	for _, flags := range []uint32{4, 7, 1 << 31} {
 		c := dial(t, s)
@@ -23,6 +24,7 @@ func TestN1UnknownClientFlagsDrop(t *testing.T) {
 }
 
 func TestN2PaddingAfterExportName(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	reply := cat(u64(uint64(diskSize)), u16(0x0d6d))
 	for flags, padding := range map[uint32]int{0: 124, 1: 124, 2: 0, 3: 0} {
@@ -43,6 +45,7 @@ func TestN2PaddingAfterExportName(t *testing.T) {
 }
 
 func TestN3ExportNameCannotFail(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	for _, name := range []string{"none", "a\x00b", "\xff\xfe", strings.Repeat("n", 5000), strings.Repeat("n", 70_000)} {
 		c := hello(t, s)
@@ -60,6 +63,7 @@ func TestN3ExportNameCannotFail(t *testing.T) {
 }
 
 func TestN4UnknownOption(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	for _, opt := range []uint32{0, 4, 11, 12, 99, 1<<32 - 1} {
@@ -71,6 +75,7 @@ func TestN4UnknownOption(t *testing.T) {
 }
 
 func TestN5LongOptions(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	for _, opt := range []uint32{list, info, goOpt, setMeta, 99} {
@@ -105,6 +110,7 @@ func TestN5LongOptions(t *testing.T) {
 }
 
 func TestN6Strings(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) {
 		c.Backend = nbdtest.NewBackend(
 			nbd.Export{Name: strings.Repeat("n", 255), Description: strings.Repeat("ü", 2000), Size: 4096},
@@ -129,6 +135,7 @@ func TestN6Strings(t *testing.T) {
 }
 
 func TestN7InfoRequests(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	long := goData("disk", 1, 2)
@@ -160,6 +167,7 @@ func TestN7InfoRequests(t *testing.T) {
 }
 
 func TestN8InfoThenGoAreTheSame(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	var answers [2][]byte
@@ -177,6 +185,7 @@ func TestN8InfoThenGoAreTheSame(t *testing.T) {
 }
 
 func TestN9OptionsWithoutData(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	for _, opt := range []uint32{list, structured, startTLS} {
@@ -193,6 +202,7 @@ func TestN9OptionsWithoutData(t *testing.T) {
 }
 
 func TestN10Abort(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	c.option(abort, []byte("ignored"))
@@ -207,6 +217,7 @@ func TestN10Abort(t *testing.T) {
 
 // An option that arrives while the server is shutting down gets ERR_SHUTDOWN.
 func TestN11ShutdownInHandshake(t *testing.T) {
+	t.Parallel()
 	inList := make(chan struct{})
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.OnList = func(ctx context.Context) { close(inList); <-ctx.Done() }
@@ -228,6 +239,7 @@ func TestN11ShutdownInHandshake(t *testing.T) {
 }
 
 func TestN12NothingIsOpenedBeforeGo(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	nc, err := net.Dial("tcp", s.Addr) // a port scan
 	if err != nil {
@@ -321,6 +333,7 @@ func TestN12BackendTimeIsNotHandshakeTime(t *testing.T) {
 }
 
 func TestN12TooManyHandshakes(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.Handshakes = 3 })
 	served := session(t, s, "disk")
 	var waiting []*client
@@ -341,6 +354,7 @@ func TestN12TooManyHandshakes(t *testing.T) {
 }
 
 func TestTooManyConnections(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.Conns = 2 })
 	first := session(t, s, "disk")
 	session(t, s, "disk")
@@ -353,6 +367,7 @@ func TestTooManyConnections(t *testing.T) {
 }
 
 func TestN14N15NoTLS(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	c.option(startTLS, nil)
@@ -364,6 +379,7 @@ func TestN14N15NoTLS(t *testing.T) {
 }
 
 func TestN33MetaContexts(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := hello(t, s)
 	for _, opt := range []uint32{listMeta, setMeta} { // before structured replies
@@ -413,6 +429,7 @@ func TestN33MetaContexts(t *testing.T) {
 
 // A selection is replaced even by a SET that fails, and applies only to its own export.
 func TestN33SelectionIsForgotten(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	for what, spoil := range map[string]func(*client){
 		"nothing": func(*client) {},

@@ -29,6 +29,7 @@ func holding(held chan *nbd.Request) func(*nbd.Config, *nbdtest.Backend) {
 // DISC has no reply. Requests in flight are finished and answered, nothing after DISC is read, and
 // the device is closed last.
 func TestN39DisconnectFinishesWhatIsInFlight(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 10)
 	s, b := serve(t, holding(held))
 	c := session(t, s, "disk")
@@ -55,6 +56,7 @@ func TestN39DisconnectFinishesWhatIsInFlight(t *testing.T) {
 
 // If a client vanishes, its accepted writes finish, and a partly sent write has no effect.
 func TestN39ClientVanishes(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 10)
 	s, b := serve(t, holding(held))
 	c := session(t, s, "disk")
@@ -82,6 +84,7 @@ func TestN39ClientVanishes(t *testing.T) {
 
 // Shutdown finishes and answers the requests in flight, and no others.
 func TestN40Shutdown(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 10)
 	s, b := serve(t, holding(held))
 	c := session(t, s, "disk")
@@ -121,6 +124,7 @@ func TestN40Shutdown(t *testing.T) {
 
 // Shutdown returns when its context ends, and Close waits for the device.
 func TestN40ShutdownEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 10)
 	s, b := serve(t, holding(held))
 	c := session(t, s, "disk")
@@ -144,6 +148,7 @@ func TestN40ShutdownEndsWithItsContext(t *testing.T) {
 
 // Trap T32: a gateway that has lost its volume reports neither success nor failure.
 func TestT32LostVolumeEndsWithoutReply(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []block.Kind{block.Fenced, block.Held, block.Closed} {
 		for _, cmd := range []uint16{read, write, flush} {
 			held := make(chan *nbd.Request, 10)
@@ -169,6 +174,7 @@ func TestT32LostVolumeEndsWithoutReply(t *testing.T) {
 
 // CompleteLater queues a reply, and the connection's Flush sends it.
 func TestCompleteLaterWaitsForFlush(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 10)
 	var submitted atomic.Int32
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
@@ -215,6 +221,7 @@ func TestCompleteLaterWaitsForFlush(t *testing.T) {
 
 // NewRequest returns a request without a connection, as used by tests of devices.
 func TestNewRequest(t *testing.T) {
+	t.Parallel()
 	var got []error
 	r := nbd.NewRequest(nbd.OpTrim, 1, 2, nil, func(_ *nbd.Request, err error) { got = append(got, err) })
 	r.Conn().Flush()
@@ -264,6 +271,7 @@ func fencesCache(r *nbd.Request) bool {
 }
 
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	m := &counters{}
 	s, _ := serve(t, func(c *nbd.Config, b *nbdtest.Backend) {
 		c.Metrics = m
@@ -297,6 +305,7 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
+	t.Parallel()
 	b := nbdtest.NewBackend()
 	for _, cfg := range []nbd.Config{
 		{}, {Backend: b, Conns: -1}, {Backend: b, ConnBytes: nbd.MaxPayload - 1},
@@ -310,6 +319,7 @@ func TestConfigIsChecked(t *testing.T) {
 
 // An export that breaks the protocol's rules for block sizes is not served.
 func TestN19BadExports(t *testing.T) {
+	t.Parallel()
 	for _, bad := range []nbd.Export{
 		{Size: 4096, MinBlock: 3}, {Size: 1 << 20, MinBlock: 128 << 10}, {Size: 1000, MinBlock: 512},
 		{Size: 4096, PreferredBlock: 256}, {Size: 4096, PreferredBlock: 5000}, {Size: 8192, MinBlock: 4096, PreferredBlock: 1024},
@@ -334,6 +344,7 @@ func TestN19BadExports(t *testing.T) {
 // The test runs its own binary as a child process, which takes its socket from systemd's
 // environment variables.
 func TestSocketActivation(t *testing.T) {
+	t.Parallel()
 	if os.Getenv("NBD_TEST_ACTIVATED") != "" {
 		activatedChild(t)
 		return
@@ -380,6 +391,7 @@ func TestSocketActivation(t *testing.T) {
 // TestConnectedSocketIsNoListener checks that a connected socket is rejected. systemd passes one
 // with Accept=yes.
 func TestConnectedSocketIsNoListener(t *testing.T) {
+	t.Parallel()
 	if os.Getenv("NBD_TEST_CONNECTED") != "" {
 		if got, err := nbd.ActivationListeners(); err == nil || !strings.Contains(err.Error(), "not a listening socket") {
 			t.Errorf("%d listeners, %v", len(got), err)

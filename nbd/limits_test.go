@@ -12,6 +12,7 @@ import (
 
 // A connection never has more than ConnRequests requests in flight.
 func TestBoundRequestsInFlight(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	var inFlight, most guarded[int]
 	s, _ := serve(t, func(c *nbd.Config, b *nbdtest.Backend) {
@@ -43,6 +44,7 @@ func TestBoundRequestsInFlight(t *testing.T) {
 
 // A connection never has more than ConnBytes bytes in flight.
 func TestBoundBytesInFlight(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	s, _ := serve(t, func(c *nbd.Config, b *nbdtest.Backend) {
 		c.ConnBytes = nbd.MaxPayload
@@ -80,6 +82,7 @@ func stuckClients(t *testing.T, s *nbdtest.Running, n int) []*client {
 
 // A few clients that do not read their replies block only themselves, and are not disconnected.
 func TestStuckClientsBlockOnlyThemselves(t *testing.T) {
+	t.Parallel()
 	const total = 256 * block.MiB
 	s, b := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.ConnBytes, c.ServerBytes = 64*block.MiB, total })
 	b.Disk("disk").Write(0, pattern(1, 8<<20))
@@ -109,6 +112,7 @@ func TestStuckClientsBlockOnlyThemselves(t *testing.T) {
 // If stuck clients use up the memory that others are waiting for, they are disconnected. Clients
 // that read their replies are not.
 func TestManyStuckClientsAreDisconnected(t *testing.T) {
+	t.Parallel()
 	const total = 128 * block.MiB
 	s, b := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.ConnBytes, c.ServerBytes = 64*block.MiB, total })
 	nbd.SetStallTimeForTesting(s.Server, 200*time.Millisecond)
@@ -127,6 +131,7 @@ func TestManyStuckClientsAreDisconnected(t *testing.T) {
 
 // Small unread replies are bounded too, by the limit on requests.
 func TestStuckClientOfSmallReplies(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := session(t, s, "disk")
 	sent := make(chan error, 1)

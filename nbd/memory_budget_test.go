@@ -13,6 +13,7 @@ func stillConnected() bool { return false }
 
 // The charge equals the memory that the slab actually allocates.
 func TestChargeIsTheSlabsClass(t *testing.T) {
+	t.Parallel()
 	for n, want := range map[int]int64{
 		1: 4096, 4095: 4096, 4096: 4096, 4097: 8192, 8192: 8192, 1<<20 + 1: 2 << 20, slab.MaxSize: slab.MaxSize,
 	} {
@@ -24,6 +25,7 @@ func TestChargeIsTheSlabsClass(t *testing.T) {
 
 // A connection never holds more than it leaves free.
 func TestBudgetHoldsNoMoreThanItLeavesFree(t *testing.T) {
+	t.Parallel()
 	p := newPool(64)
 	greedy := newBudget(p, 1000, 1000)
 	for greedy.tryTake(1) {
@@ -48,6 +50,7 @@ func TestBudgetHoldsNoMoreThanItLeavesFree(t *testing.T) {
 
 // A connection's own limits apply to requests, and to bytes unless nothing else is in flight.
 func TestBudgetOfAConnection(t *testing.T) {
+	t.Parallel()
 	b := newBudget(newPool(1000), 10, 3)
 	if !b.tryTake(20) || b.tryTake(1) {
 		t.Error("one large request alone is fine, a second is not")
@@ -63,6 +66,7 @@ func TestBudgetOfAConnection(t *testing.T) {
 // A waiting reader is woken when its own or another connection releases memory, and when the server
 // or the connection stops.
 func TestBudgetTakeIsWoken(t *testing.T) {
+	t.Parallel()
 	stop, gone := make(chan struct{}), make(chan struct{})
 	for name, wake := range map[string]func(own, other *budget){
 		"own bytes":     func(own, _ *budget) { own.releaseRequest(8) },
@@ -102,6 +106,7 @@ func TestBudgetTakeIsWoken(t *testing.T) {
 // take calls starving if the pool is short of memory, but not if the connection has hit its own
 // limit, for which no other connection is to blame.
 func TestBudgetStarving(t *testing.T) {
+	t.Parallel()
 	p := newPool(64)
 	other, own := newBudget(p, 1000, 10), newBudget(p, 1000, 1)
 	if !other.tryTake(32) {
@@ -134,6 +139,7 @@ func exhaust(p *pool, conns int, n int64) (all []*budget) {
 }
 
 func TestL3WaitingRequestsCannotTakeAllMemory(t *testing.T) {
+	t.Parallel()
 	p := newServerPool(int64(defaultServerBytes))
 	stuck := exhaust(p, 32, connAllowance)
 	b := newBudget(p, int64(defaultConnBytes), defaultConnRequests)
@@ -157,6 +163,7 @@ func TestL3WaitingRequestsCannotTakeAllMemory(t *testing.T) {
 }
 
 func TestL3AllowancesAreCapped(t *testing.T) {
+	t.Parallel()
 	p := newServerPool(int64(defaultServerBytes))
 	exhaust(p, defaultConns, connAllowance)
 	if got, most := p.inFlight(), p.max+p.max/allowanceShare; got > most {
@@ -169,6 +176,7 @@ func TestL3AllowancesAreCapped(t *testing.T) {
 
 // A failed attempt must not wake any reader, or readers that wait for the pool would spin.
 func TestFailedTakeWakesNoReader(t *testing.T) {
+	t.Parallel()
 	b := newBudget(newPool(64), 1000, 1000)
 	b.park()
 	if b.tryTake(64) || len(b.wakeup) > 0 {

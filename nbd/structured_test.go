@@ -13,6 +13,7 @@ const kib32 = nbdtest.ChunkSize
 
 // This test pins the wire encoding of a structured read.
 func TestN29StructuredReadBytes(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	b.Disk("disk").Write(4096, []byte("abcd"))
 	c := session(t, s, "disk", withStructured)
@@ -77,6 +78,7 @@ func boolBytes(p []bool) []byte {
 }
 
 func TestN29SparseReads(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	d := b.Disk("disk")
 	for _, i := range []int{1, 2, 5} {
@@ -104,6 +106,7 @@ func TestN29SparseReads(t *testing.T) {
 
 // With heavily fragmented zeroes, the number of holes is capped, and the data is still correct.
 func TestN29ManyHoles(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	d := b.Disk("disk")
 	const n = 400 * kib32
@@ -122,6 +125,7 @@ func TestN29ManyHoles(t *testing.T) {
 
 // The server trusts a device's zero extents, clipped to the request.
 func TestN29DeviceExtents(t *testing.T) {
+	t.Parallel()
 	var extents guarded[[]nbd.Extent]
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {
@@ -168,6 +172,7 @@ func TestN29DeviceExtents(t *testing.T) {
 // With DF, the reply is one chunk that includes the zeroes. Without structured replies, DF was not
 // offered, and is an error.
 func TestN31DontFragment(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	d := b.Disk("disk")
 	d.Write(2*kib32, pattern(1, kib32))
@@ -184,6 +189,7 @@ func TestN31DontFragment(t *testing.T) {
 }
 
 func TestN32BlockStatus(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	d := b.Disk("disk")
 	d.Write(kib32, pattern(1, kib32))
@@ -216,6 +222,7 @@ func TestN32BlockStatus(t *testing.T) {
 
 // A device's extents are merged, clipped to the request, and limited in number.
 func TestN32DeviceExtents(t *testing.T) {
+	t.Parallel()
 	var extents guarded[[]nbd.Extent]
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {

@@ -45,6 +45,7 @@ func (c *client) secure(cfg *tls.Config) {
 }
 
 func TestC1NothingIsRevealedWithoutTLS(t *testing.T) {
+	t.Parallel()
 	log := &logBuffer{}
 	s, cfg := serveTLS(t, func(c *nbd.Config) { c.RequireTLS, c.Log = true, slog.New(slog.NewTextHandler(log, nil)) })
 	c := hello(t, s)
@@ -83,6 +84,7 @@ func TestC1NothingIsRevealedWithoutTLS(t *testing.T) {
 // TestC3RevokedClientIsDisconnected checks that a connected client is disconnected when its
 // certificate is revoked.
 func TestC3RevokedClientIsDisconnected(t *testing.T) {
+	t.Parallel()
 	ca := certstest.NewCA(t, "ca")
 	f, dir := ca.Gateway()
 	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.TLS = f.TLS() })
@@ -106,6 +108,7 @@ func TestC3RevokedClientIsDisconnected(t *testing.T) {
 }
 
 func TestC2NegotiationBeforeTLSIsDiscarded(t *testing.T) {
+	t.Parallel()
 	s, cfg := serveTLS(t, nil)
 	// A man in the middle injects an option after STARTTLS.
 	c := hello(t, s)
@@ -129,6 +132,7 @@ func TestC2NegotiationBeforeTLSIsDiscarded(t *testing.T) {
 // TestC9NamesAreNotTaken checks that while a client with a certificate is connected, no other
 // client can take its name, with or without a certificate.
 func TestC9NamesAreNotTaken(t *testing.T) {
+	t.Parallel()
 	ca := certstest.NewCA(t, "ca")
 	f, _ := ca.Gateway()
 	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.TLS = f.TLS() })
@@ -157,6 +161,7 @@ func TestC9NamesAreNotTaken(t *testing.T) {
 // TestD12IdleTLSConnectionDelaysNoWrite checks that over TLS, a client's second connection does not
 // wait for its first, idle one.
 func TestD12IdleTLSConnectionDelaysNoWrite(t *testing.T) {
+	t.Parallel()
 	s, cfg := serveTLS(t, nil)
 	secured := func(c *client) { c.secure(cfg) }
 	first := session(t, s, "disk", secured)
@@ -172,6 +177,7 @@ func TestD12IdleTLSConnectionDelaysNoWrite(t *testing.T) {
 // TestN40CleanTLSShutdown checks that the last replies are followed by a clean TLS shutdown, both
 // when the client disconnects and when the server shuts down.
 func TestN40CleanTLSShutdown(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 1)
 	var wait guarded[bool]
 	s, cfg := serveTLS(t, func(c *nbd.Config) {
@@ -239,6 +245,7 @@ func (s *logBuffer) Write(p []byte) (n int, err error) {
 
 // TestRefusalsAreExplained checks that the gateway's log explains why a client was refused.
 func TestRefusalsAreExplained(t *testing.T) {
+	t.Parallel()
 	ca, foreign := certstest.NewCA(t, "ours"), certstest.NewCA(t, "theirs")
 	dir := t.TempDir()
 	ca.Server(dir)
@@ -291,6 +298,7 @@ func TestRefusalsAreExplained(t *testing.T) {
 // TestConcurrentRepliesOverTLS checks that replies of all sizes, from many goroutines, arrive
 // intact.
 func TestConcurrentRepliesOverTLS(t *testing.T) {
+	t.Parallel()
 	s, cfg := serveTLS(t, nil)
 	var wg sync.WaitGroup
 	for i := range byte(4) {

@@ -13,6 +13,7 @@ import (
 
 // Requests with any alignment work, because the gateway does read-modify-write.
 func TestN20ByteGranularRequests(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	c := session(t, s, "disk")
 	want := make([]byte, 200_000)
@@ -37,6 +38,7 @@ func TestN20ByteGranularRequests(t *testing.T) {
 
 // An export with a minimum block size refuses unaligned requests, and the connection stays open.
 func TestN20N34UnalignedIsRefused(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := session(t, s, "coarse")
 	c.do(0, write, 1, 512, pattern(1, 512), nbd.EINVAL)
@@ -47,6 +49,7 @@ func TestN20N34UnalignedIsRefused(t *testing.T) {
 }
 
 func TestN21LargestPayload(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := session(t, s, "disk")
 	n := uint32(nbd.MaxPayload)
@@ -66,6 +69,7 @@ func TestN21LargestPayload(t *testing.T) {
 
 // Commands without a payload accept ranges of up to 4 GiB - 1, and allocate no memory for them.
 func TestN22LongRangesWithoutPayload(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	c := session(t, s, "huge", withStatus("huge"))
 	c.do(0, write, 0, 4096, pattern(1, 4096), nbd.OK)
@@ -87,6 +91,7 @@ func TestN22LongRangesWithoutPayload(t *testing.T) {
 }
 
 func TestN23WrongMagicEnds(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	for _, magic := range []uint32{0, 0x25609514, 0x67446698, 0x13956025} {
 		c := session(t, s, "disk")
@@ -98,6 +103,7 @@ func TestN23WrongMagicEnds(t *testing.T) {
 
 // Replies are sent in the order in which requests complete, each with its own cookie.
 func TestN23RepliesOutOfOrder(t *testing.T) {
+	t.Parallel()
 	held := make(chan *nbd.Request, 3)
 	s, b := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool { held <- r; return true }
@@ -127,6 +133,7 @@ func TestN23RepliesOutOfOrder(t *testing.T) {
 // A write that was acknowledged on one connection is visible on another, and a flush reaches the
 // device.
 func TestN24MultiConn(t *testing.T) {
+	t.Parallel()
 	var flushed atomic.Int32
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {
@@ -154,6 +161,7 @@ func TestN24MultiConn(t *testing.T) {
 
 // FUA is accepted on every command, and passed to the device.
 func TestN25FUAEverywhere(t *testing.T) {
+	t.Parallel()
 	var with, without guarded[[]nbd.Op]
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {
@@ -185,6 +193,7 @@ func TestN25FUAEverywhere(t *testing.T) {
 }
 
 func TestN26Flags(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	for _, k := range []struct {
 		export string
@@ -208,6 +217,7 @@ func TestN26Flags(t *testing.T) {
 }
 
 func TestN26ReadOnlyExportRefusesWrites(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	c := session(t, s, "ro")
 	c.do(0, write, 0, 4096, pattern(1, 4096), nbd.EPERM)
@@ -222,6 +232,7 @@ func TestN26ReadOnlyExportRefusesWrites(t *testing.T) {
 
 // The server reads the payload of a write that it refuses.
 func TestN27RefusedWritesConsumeTheirPayload(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {
 			if r.Op == nbd.OpWrite && r.Offset == 8192 {
@@ -246,6 +257,7 @@ func TestN27RefusedWritesConsumeTheirPayload(t *testing.T) {
 }
 
 func TestN28FailedReadCarriesNoData(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {
 			if r.Op == nbd.OpRead {
@@ -270,6 +282,7 @@ func TestN28FailedReadCarriesNoData(t *testing.T) {
 }
 
 func TestN34Errors(t *testing.T) {
+	t.Parallel()
 	s, _ := serve(t, nil)
 	end := uint64(diskSize)
 	for _, opts := range [][]func(*client){nil, {withStatus("disk")}} {
@@ -317,6 +330,7 @@ func TestN34Errors(t *testing.T) {
 
 // Error kinds are mapped to errno values in one place.
 func TestN34DeviceErrors(t *testing.T) {
+	t.Parallel()
 	var result guarded[error]
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool { r.Complete(result.get()); return true }
@@ -333,6 +347,7 @@ func TestN34DeviceErrors(t *testing.T) {
 }
 
 func TestN35LengthZero(t *testing.T) {
+	t.Parallel()
 	var submitted atomic.Int32
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool { submitted.Add(1); return false }
@@ -356,6 +371,7 @@ func TestN35LengthZero(t *testing.T) {
 }
 
 func TestN36WriteZeroes(t *testing.T) {
+	t.Parallel()
 	var noHoles guarded[[]bool]
 	s, b := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {
@@ -386,6 +402,7 @@ func TestN36WriteZeroes(t *testing.T) {
 }
 
 func TestN37TrimReadsAsZeroes(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	c := session(t, s, "disk", withStatus("disk"))
 	b.Disk("disk").Write(0, pattern(1, 3*nbdtest.ChunkSize))
@@ -402,6 +419,7 @@ func TestN37TrimReadsAsZeroes(t *testing.T) {
 }
 
 func TestN38Cache(t *testing.T) {
+	t.Parallel()
 	s, b := serve(t, nil)
 	c := session(t, s, "disk")
 	b.Disk("disk").Write(0, pattern(1, 4096))

@@ -57,6 +57,7 @@ func (d *daemon) callAs(ca *certstest.CA, peer certs.Name) *caller {
 
 // TestC7RolesAndMessageTypes checks the rights table against each role's purpose, for every message type.
 func TestC7RolesAndMessageTypes(t *testing.T) {
+	t.Parallel()
 	want := map[certs.Role][]wire.Type{
 		certs.Segment: {wire.TypeHello, wire.TypeFetch, wire.TypeLeaves, wire.TypeTake, wire.TypeStanding, wire.TypeRead, // to pull and repair
 			wire.TypeJoin, wire.TypeWrite, wire.TypePing, wire.TypeCatchUp, // to open detached volumes
@@ -90,6 +91,7 @@ func TestC7RolesAndMessageTypes(t *testing.T) {
 // TestC7RefusedMessageChangesNothing checks that the connection stays open after a refusal, and
 // that the messages that the role allows still work.
 func TestC7RefusedMessageChangesNothing(t *testing.T) {
+	t.Parallel()
 	d, ca := withCertificate(t, certs.Require)
 	gateway := d.callAs(ca, certs.Name{Role: certs.Gateway, ID: "g1"})
 	gateway.send(join(1))
@@ -131,6 +133,7 @@ func TestC7RefusedMessageChangesNothing(t *testing.T) {
 
 // TestC6HelloNamesItsSender checks that the sender in a HELLO must match the certificate.
 func TestC6HelloNamesItsSender(t *testing.T) {
+	t.Parallel()
 	d, ca := withCertificate(t, certs.On)
 	for sender, peer := range map[string]certs.Name{"segment/n3 of a test": {Role: certs.Segment, ID: "n2"},
 		"segment/n22": {Role: certs.Segment, ID: "n2"}, "": {Role: certs.Admin, ID: "eve"}} {
@@ -146,6 +149,7 @@ func TestC6HelloNamesItsSender(t *testing.T) {
 // TestC6DirectoryOfAnotherNode checks that a daemon uses neither the certificate nor the data of
 // another node.
 func TestC6DirectoryOfAnotherNode(t *testing.T) {
+	t.Parallel()
 	ca := certstest.NewCA(t, "ca")
 	for peer, want := range map[certs.Name]string{
 		{Role: certs.Segment, ID: "n2"}: "--certs is for segment/n2, but this is segment/n1",
@@ -174,6 +178,7 @@ func TestC6DirectoryOfAnotherNode(t *testing.T) {
 // TestC8PeerWithoutTLSGetsTheReason checks that a peer without TLS gets a clear error, and so does a peer
 // with a bad certificate.
 func TestC8PeerWithoutTLSGetsTheReason(t *testing.T) {
+	t.Parallel()
 	d, ca := withCertificate(t, certs.Require)
 	c := d.connect()
 	h := d.hello()
@@ -197,6 +202,7 @@ func TestC8PeerWithoutTLSGetsTheReason(t *testing.T) {
 // TestB6PeerStalledInATLSRecordIsClosed covers a peer that stalls within a TLS record, in which case no
 // part of the frame is visible.
 func TestB6PeerStalledInATLSRecordIsClosed(t *testing.T) {
+	t.Parallel()
 	d, ca := withCertificate(t, certs.Require)
 	g1 := certs.Name{Role: certs.Gateway, ID: "g1"}
 	idle, torn := d.callAs(ca, g1), d.callAs(ca, g1)
@@ -217,6 +223,7 @@ func TestB6PeerStalledInATLSRecordIsClosed(t *testing.T) {
 // TestC10FailedHandshakesDoNotFloodTheLog checks that all unauthenticated connections are refused, but that only
 // some are logged.
 func TestC10FailedHandshakesDoNotFloodTheLog(t *testing.T) {
+	t.Parallel()
 	d := prepare(t, memfs.New(0))
 	d.cfg.Certs = certstest.NewCA(t, "ca").Peer(n1, certs.On)
 	var log bytes.Buffer
@@ -238,6 +245,7 @@ func TestC10FailedHandshakesDoNotFloodTheLog(t *testing.T) {
 
 // TestC3RevokedPeerIsDisconnected checks that only the peer with a revoked certificate is disconnected.
 func TestC3RevokedPeerIsDisconnected(t *testing.T) {
+	t.Parallel()
 	ca, dir := certstest.NewCA(t, "ca"), t.TempDir()
 	ca.Member(dir, n1)
 	peers, err := certs.OpenPeers(dir, certs.On)

@@ -36,6 +36,7 @@ func repairFrame(at block.LSN, r wire.Record) []byte {
 }
 
 func TestL8LaggingPeerDoesNotRepair(t *testing.T) {
+	t.Parallel()
 	d, c, older, newer := damagedSuperblock(t)
 	_, lagging := peerWith(t, opening(lsn(1, 1), 0), older)
 	_, current := peerWith(t, opening(lsn(1, 1), 0), older, newer)
@@ -47,6 +48,7 @@ func TestL8LaggingPeerDoesNotRepair(t *testing.T) {
 }
 
 func TestL8RepairWithAnOlderVersionIsIgnored(t *testing.T) {
+	t.Parallel()
 	_, c, older, newer := damagedSuperblock(t)
 	c.send(repairFrame(older.LSN, older))
 	c.ack()
@@ -59,6 +61,7 @@ func TestL8RepairWithAnOlderVersionIsIgnored(t *testing.T) {
 
 // An older gateway sends no read point. Its data is not used, but the block is verified.
 func TestL8RepairWithoutReadPointIsAHint(t *testing.T) {
+	t.Parallel()
 	d, c, older, newer := damagedSuperblock(t)
 	_, current := peerWith(t, opening(lsn(1, 1), 0), older, newer)
 	d.reg.set(func() { d.reg.peers = []wireclient.Peer{current} })
@@ -69,6 +72,7 @@ func TestL8RepairWithoutReadPointIsAHint(t *testing.T) {
 }
 
 func TestL8DeepComparisonFindsAStaleCopy(t *testing.T) {
+	t.Parallel()
 	const far = block.Index(wire.MaxDeepDigests+1) * block.Index(wire.LeafBlocks) // in the second request
 	id := ident(1)
 	q := wireclient.Comparison{Clock: clock.Real(), Cluster: id.Cluster, Volume: id.Volume, PG: id.PG, Bytes: 3 * wire.MaxDeepDigests * wire.LeafBytes}

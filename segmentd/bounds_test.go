@@ -16,6 +16,7 @@ import (
 // TestB6RepliesToAStalledReaderAreBounded checks that the daemon stops reading requests, at a limit,
 // from a peer that does not read the replies. Other peers are still served.
 func TestB6RepliesToAStalledReaderAreBounded(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	c.send(records(1, record(lsn(1, 2), lsn(1, 1), 0, data('a', 64))))
@@ -55,6 +56,7 @@ func TestB6RepliesToAStalledReaderAreBounded(t *testing.T) {
 
 // TestB6ConnectionsAreBounded checks that a connection beyond the limit is closed.
 func TestB6ConnectionsAreBounded(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.clients.mu.Lock()
 	for len(d.clients.mu.conns) < maxConns {
@@ -72,6 +74,7 @@ func TestB6ConnectionsAreBounded(t *testing.T) {
 // TestGarbageEndsThatConnectionOnly checks that an invalid frame, or one not meant for a daemon,
 // closes only its own connection.
 func TestGarbageEndsThatConnectionOnly(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	good := d.opened()
 	flip := func(b []byte, at int) []byte { b[at] ^= 0x40; return b }
@@ -119,6 +122,7 @@ func TestGarbageEndsThatConnectionOnly(t *testing.T) {
 
 // TestJoinWithoutSegmentID checks that no segment is created without an id or an epoch.
 func TestJoinWithoutSegmentID(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.dial()
 	id := ident(0)
@@ -134,6 +138,7 @@ func TestJoinWithoutSegmentID(t *testing.T) {
 // registry has forgotten it. It exits if another process has its id. It drops segments as ordered,
 // and reports the drops until a heartbeat succeeds.
 func TestHeartbeats(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	beats := func() (n int) { d.reg.set(func() { n = len(d.reg.reports) }); return n }
@@ -192,6 +197,7 @@ func TestHeartbeats(t *testing.T) {
 // TestRegistersForAsLongAsItTakes checks that registration is retried while the metadata service is
 // unreachable, and that the daemon can then be closed.
 func TestRegistersForAsLongAsItTakes(t *testing.T) {
+	t.Parallel()
 	d := prepare(t, memfs.New(0))
 	d.reg.err = block.Errorf(block.Unavailable, "no leader")
 	started := make(chan *Server)
@@ -230,6 +236,7 @@ func TestRegistersForAsLongAsItTakes(t *testing.T) {
 // until the metadata service has supplied the volume's epoch, and report the damage until they are
 // complete (trap T14).
 func TestDamagedLogAsksForTheEpoch(t *testing.T) {
+	t.Parallel()
 	x := damagedLog(t)
 	x.reg.epochErr = block.Errorf(block.Unavailable, "no leader")
 	x.start()
@@ -305,6 +312,7 @@ func damagedLog(t *testing.T) *daemon {
 // TestB6PeerStalledInAFrameIsClosed checks that a peer that stalls within a header or payload is
 // disconnected after the timeout, and that an idle peer is not.
 func TestB6PeerStalledInAFrameIsClosed(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	idle, header, payload := d.opened(), d.dial(), d.dial()
 	frame := records(1, record(lsn(1, 2), lsn(1, 1), 0, data('a', 30)))
@@ -328,6 +336,7 @@ func TestB6PeerStalledInAFrameIsClosed(t *testing.T) {
 }
 
 func TestLogLimiter(t *testing.T) {
+	t.Parallel()
 	var s logLimiter
 	began := time.Unix(1000, 0)
 	for _, c := range []struct {

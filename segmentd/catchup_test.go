@@ -66,6 +66,7 @@ func filled(t *testing.T, n int) (*daemon, *caller) {
 // TestR20CatchesUpFromAPeer checks that an empty segment fetches a peer's chain page by page,
 // reports progress to its writer, and then serves the data.
 func TestR20CatchesUpFromAPeer(t *testing.T) {
+	t.Parallel()
 	donor, _ := filled(t, 8)
 	d, c := second(t, 1)
 	c.send(catchUpFrom(donor, 1, lsn(1, 9)))
@@ -92,6 +93,7 @@ func TestR20CatchesUpFromAPeer(t *testing.T) {
 // TestR20AnnulledBranchIsAbandoned checks that a segment on an annulled branch fetches from its floor, and ends
 // up on the donor's chain.
 func TestR20AnnulledBranchIsAbandoned(t *testing.T) {
+	t.Parallel()
 	donor, dc := filled(t, 2) // 1.1 1.2 1.3
 	dc.send(records(2, opening(lsn(2, 1), lsn(1, 3))))
 	dc.ack()
@@ -125,6 +127,7 @@ func TestR20AnnulledBranchIsAbandoned(t *testing.T) {
 // TestR20FailedCatchUpIsReported checks that if the donor cannot help, the segment reports its position and
 // accepts another CATCHUP.
 func TestR20FailedCatchUpIsReported(t *testing.T) {
+	t.Parallel()
 	donor, dc := filled(t, 2)
 	_, c := second(t, 1)
 	gone := wire.CatchUp{Identity: forTheirs(1), UpTo: lsn(1, 3), DonorSegment: mine, DonorNode: "n1", DonorAddress: "127.0.0.1:1"}
@@ -163,6 +166,7 @@ func TestR20FailedCatchUpIsReported(t *testing.T) {
 
 // TestB3DamagedSourceIsNotCopied checks that a donor does not send a corrupt record.
 func TestB3DamagedSourceIsNotCopied(t *testing.T) {
+	t.Parallel()
 	donor, _ := filled(t, 3)
 	donor.rot(data('c', 1))
 	_, c := second(t, 1)
@@ -217,6 +221,7 @@ func recordsPage(recs ...wire.Record) []byte {
 
 // TestB3CopyIsVerifiedOnArrival checks that data from a peer is verified before it is logged.
 func TestB3CopyIsVerifiedOnArrival(t *testing.T) {
+	t.Parallel()
 	page := recordsPage(opening(lsn(1, 1), 0), record(lsn(1, 2), lsn(1, 1), 0, data('a', 1)))
 	page[len(page)-1] ^= 1
 	m := fakePeer(t, func() []byte { return page })
@@ -230,6 +235,7 @@ func TestB3CopyIsVerifiedOnArrival(t *testing.T) {
 // TestR20CatchUpEndsWithAFence checks that records from a peer are not logged if they arrive after
 // a newer writer has fenced this segment (trap T4).
 func TestR20CatchUpEndsWithAFence(t *testing.T) {
+	t.Parallel()
 	asked, fenced := make(chan struct{}), make(chan struct{})
 	m := fakePeer(t, func() []byte {
 		close(asked)

@@ -39,6 +39,7 @@ func (d *daemon) askHeld() (asked *atomic.Int32, answer func()) {
 // TestR28DroppedSegmentIsNotRecreated covers a partitioned writer that joins a segment after it was
 // dropped. The segment must not be re-created empty under its old id.
 func TestR28DroppedSegmentIsNotRecreated(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.dial()
 	c.send(join(1))
@@ -73,6 +74,7 @@ func TestR28DroppedSegmentIsNotRecreated(t *testing.T) {
 // TestR28DroppedDuringCreation covers a drop order that overtakes the metadata service's earlier
 // permission to create the segment.
 func TestR28DroppedDuringCreation(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	asked, answer := d.askHeld()
 	c := d.dial()
@@ -86,6 +88,7 @@ func TestR28DroppedDuringCreation(t *testing.T) {
 
 // The drop order arrives while the new segment is being written to the log.
 func TestR28DroppedWhileItIsWritten(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.dial()
 	release, before := d.stall(), d.faults.Calls(faultfs.Sync)
@@ -100,6 +103,7 @@ func TestR28DroppedWhileItIsWritten(t *testing.T) {
 // TestR24FencedWriterMakesNoSegment covers a fenced writer on a daemon that has promised nothing to
 // the successor yet. Only the metadata service knows of the fence.
 func TestR24FencedWriterMakesNoSegment(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.reg.set(func() {
 		d.reg.placed = func(_ SegmentRef, e block.VolumeEpoch) error {
@@ -122,6 +126,7 @@ func TestR24FencedWriterMakesNoSegment(t *testing.T) {
 // A slow metadata service delays only the segment that is being created. Every writer that joined
 // that segment gets a reply, whatever its epoch.
 func TestCreationBlocksNoOtherRequest(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	other := wire.Join{Identity: ident(1)}
 	other.Segment = block.SegmentID{9}

@@ -29,6 +29,7 @@ func (d *daemon) reading() *caller {
 // service are notified immediately. Every request whose reply would report an SCL is refused, with
 // the node, directory and error. Reads still work.
 func TestS3FailedDiskRefusesRequests(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c, idle, reads := d.opened(), d.dial(), d.reading()
 	c.send(records(1, record(lsn(1, 2), lsn(1, 1), 5, data('a', 2))))
@@ -70,6 +71,7 @@ func TestS3FailedDiskRefusesRequests(t *testing.T) {
 // TestS3HungFlushFailsTheDisk checks that a flush that never returns counts as a failure, not
 // as slowness.
 func TestS3HungFlushFailsTheDisk(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	release, calls := d.stall(), d.faults.Calls(faultfs.Sync)
@@ -90,6 +92,7 @@ func TestS3HungFlushFailsTheDisk(t *testing.T) {
 // TestS3PausedProcessIsNoDiskFailure checks that a daemon that was paused for longer than the flush
 // timeout checks the flush once more before it fails the disk.
 func TestS3PausedProcessIsNoDiskFailure(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	release, calls := d.stall(), d.faults.Calls(faultfs.Sync)
@@ -112,6 +115,7 @@ func TestS3PausedProcessIsNoDiskFailure(t *testing.T) {
 // TestS3UnreadableLogIsReported checks that a daemon with an unreadable disk keeps running. It
 // registers, refuses requests, and reports the reason.
 func TestS3UnreadableLogIsReported(t *testing.T) {
+	t.Parallel()
 	first := daemonOn(t, memfs.New(0))
 	first.opened()
 	if err := first.Close(); err != nil {
@@ -138,6 +142,7 @@ func TestS3UnreadableLogIsReported(t *testing.T) {
 // TestS3AcksReportAFullDisk checks that acks report a full disk from 90% of live data, and stop
 // doing so once space is freed, without a restart. A full log still accepts a trim.
 func TestS3AcksReportAFullDisk(t *testing.T) {
+	t.Parallel()
 	d := prepare(t, memfs.New(0))
 	d.cfg.Clock, d.cfg.Store.Clock = clock.Real(), clock.Real()
 	d.cfg.Capacity = 8 * block.MiB // a single file, so there is nothing to clean
@@ -169,6 +174,7 @@ func TestS3AcksReportAFullDisk(t *testing.T) {
 // TestS3LongShortageCountsAsFull checks that a log that refuses records counts as full only if the
 // shortage lasts, and no space is freed.
 func TestS3LongShortageCountsAsFull(t *testing.T) {
+	t.Parallel()
 	now := time.Unix(1000, 0)
 	none := logstore.Space{Capacity: 64 * block.MiB, Level: logstore.SpaceWarn}
 	some := none

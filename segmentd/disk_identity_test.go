@@ -31,6 +31,7 @@ func (d *daemon) again() *daemon { return prepare(d.t, d.disk) }
 // TestR28DirectoryKeepsItsIdentity checks that the node, disk and cluster ids persist. The boot number
 // increases with each start, and is durable before the daemon registers.
 func TestR28DirectoryKeepsItsIdentity(t *testing.T) {
+	t.Parallel()
 	disk := memfs.New(0)
 	d := daemonOn(t, disk)
 	first := d.Server.Identity()
@@ -61,6 +62,7 @@ func TestR28DirectoryKeepsItsIdentity(t *testing.T) {
 // drops the start ids. The next start must still name the last admitted one, so that the directory
 // is not mistaken for another copy.
 func TestD2DowngradeLosesNoStartID(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	last := d.Server.Identity().Start
 	if err := d.Close(); err != nil {
@@ -86,6 +88,7 @@ func TestD2DowngradeLosesNoStartID(t *testing.T) {
 // TestUnregisteredDirectoryIsRenamed covers a new disk that is started under a lost disk's name,
 // and is refused. The error advises another name, so restarting with one must work.
 func TestUnregisteredDirectoryIsRenamed(t *testing.T) {
+	t.Parallel()
 	disk := memfs.New(0)
 	d := prepare(t, disk)
 	d.reg.err = block.Errorf(block.Mismatch, "a new disk is a new node")
@@ -100,6 +103,7 @@ func TestUnregisteredDirectoryIsRenamed(t *testing.T) {
 // TestR28ForeignDirectoryIsRefused checks that a directory is refused if it belongs to another
 // node, zone or cluster, has a newer format, lacks its identity, or is in use.
 func TestR28ForeignDirectoryIsRefused(t *testing.T) {
+	t.Parallel()
 	disk := memfs.New(0)
 	d := daemonOn(t, disk)
 	d.again().failsToStart(block.Unavailable, "in use")
@@ -150,6 +154,7 @@ func TestR28ForeignDirectoryIsRefused(t *testing.T) {
 // TestNodeAndZoneNames checks that a node without a name is given one, that invalid names are refused,
 // and that an unwritable disk produces a clear error.
 func TestNodeAndZoneNames(t *testing.T) {
+	t.Parallel()
 	d := prepare(t, memfs.New(0))
 	d.cfg.Node = ""
 	if id := d.start().Server.Identity(); !strings.HasPrefix(string(id.Node), "n-") {
@@ -169,6 +174,7 @@ func TestNodeAndZoneNames(t *testing.T) {
 }
 
 func TestStartOfTheWrongLengthIsCorrupt(t *testing.T) {
+	t.Parallel()
 	for _, digits := range []int{30, 34} {
 		if _, err := parseStarts([]string{strings.Repeat("a", digits)}); block.KindOf(err) != block.Corrupt {
 			t.Errorf("%d digits: %v", digits, err)

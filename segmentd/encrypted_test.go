@@ -14,6 +14,7 @@ import (
 // TestE4LeavesAreCopiedWithCipherMetadata checks that encrypted and unencrypted blocks form separate
 // runs, because the log stores them separately.
 func TestE4LeavesAreCopiedWithCipherMetadata(t *testing.T) {
+	t.Parallel()
 	m := wire.Leaf{Data: wire.Data{
 		Runs: []wire.Run{{Count: 1, Kind: wire.RunHole}, {Count: 4, Kind: wire.RunData}, {Count: 2, Kind: wire.RunZero}, {Count: 1, Kind: wire.RunData}},
 		Sums: []block.Sum{1, 2, 3, 4, 5}, Seals: []block.CipherMeta{{1}, {2}, {}, {4}, {5}},
@@ -49,6 +50,7 @@ func sealsOf(r *wire.Record) []block.CipherMeta {
 // segment fetch leaves. Both must then have the peer's cipher metadata for all blocks, and return
 // it to gateways.
 func TestE4CipherMetadataTravelsWithBlocks(t *testing.T) {
+	t.Parallel()
 	donor, late, empty := copyOn(t, memfs.New(0), 10), copyOn(t, memfs.New(0), 4), copyOn(t, memfs.New(0), 5)
 	donor.encrypted, late.encrypted = true, true
 	donor.write(1, 300) // more than can arrive as records before all peers are known
@@ -80,6 +82,7 @@ func TestE4CipherMetadataTravelsWithBlocks(t *testing.T) {
 // TestE4OlderPeerGetsNoEncryptedData checks that an older release gets no encrypted blocks, because
 // it would mistake the ciphertext for the data.
 func TestE4OlderPeerGetsNoEncryptedData(t *testing.T) {
+	t.Parallel()
 	c := copyOn(t, memfs.New(0), 10)
 	c.encrypted = true
 	c.write(1, 6)

@@ -15,6 +15,7 @@ import (
 
 // R20: unresponsive daemons do not delay the queries to other daemons.
 func TestR20HungPeersDelayNoOthers(t *testing.T) {
+	t.Parallel()
 	g := &gossiper{s: copyOn(t, memfs.New(0), 1).Server}
 	nodes := map[peerNode][]positionQuery{}
 	for i := range gossipConcurrency {
@@ -43,6 +44,7 @@ func TestR20HungPeersDelayNoOthers(t *testing.T) {
 // TestL13GossipIsNoWriter checks that comparing with a peer does not report the last gateway as alive.
 // Gossip never ends, so the volume of a dead gateway would never be repaired.
 func TestL13GossipIsNoWriter(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.opened()
 	all := d.Server.segments.all()
@@ -57,6 +59,7 @@ func TestL13GossipIsNoWriter(t *testing.T) {
 // TestR20MovedPeersAreLookedUpAgain covers daemons that restart together at new addresses. The
 // first one learns its peers' old addresses, and must not stay uncompared for peerCacheTTL.
 func TestR20MovedPeersAreLookedUpAgain(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.opened()
 	all := d.Server.segments.all()
@@ -84,6 +87,7 @@ func gossipAbout(t *testing.T, reg *registry, n int) (*gossiper, []peerLookup) {
 
 // R20: a daemon with 12,800 segments learns the peers of all of them in one round.
 func TestR20PeersOfManySegmentsTakeFewCalls(t *testing.T) {
+	t.Parallel()
 	reg := &registry{page: 511, peers: []wireclient.Peer{{Segment: block.SegmentID{9}, Address: "127.0.0.1:1"}, {Segment: block.SegmentID{8}}}}
 	g, list := gossipAbout(t, reg, 12800)
 	g.refreshPeers(list, gossipLookups)
@@ -100,6 +104,7 @@ func TestR20PeersOfManySegmentsTakeFewCalls(t *testing.T) {
 // R20: a segment that is the only copy counts as compared, and is not looked up again in every
 // round.
 func TestR20OnlyCopyIsCompared(t *testing.T) {
+	t.Parallel()
 	reg := &registry{}
 	g, list := gossipAbout(t, reg, 1)
 	reg.peers = []wireclient.Peer{{Segment: list[0].ref.Segment, Address: "127.0.0.1:1"}}
@@ -111,6 +116,7 @@ func TestR20OnlyCopyIsCompared(t *testing.T) {
 
 // R20: a new segment learns its peers before the peer lists of other segments are refreshed.
 func TestR20NewSegmentsLearnTheirPeersFirst(t *testing.T) {
+	t.Parallel()
 	reg := &registry{peers: []wireclient.Peer{{Segment: block.SegmentID{9}, Address: "127.0.0.1:1"}}}
 	g, list := gossipAbout(t, reg, 8)
 	newest := list[7]
@@ -129,6 +135,7 @@ func TestR20NewSegmentsLearnTheirPeersFirst(t *testing.T) {
 // before it has all records up to there. Without that, it would retain every record for as long as
 // it is out of the group.
 func TestR29ExcludedCopySettlesByGossip(t *testing.T) {
+	t.Parallel()
 	donor := joined(t, daemonOn(t, memfs.New(0)), 10)
 	donor.write(1, 30)
 	out := joined(t, daemonOn(t, memfs.New(0)), 4)
@@ -161,6 +168,7 @@ func (c *copyOf) installed(m block.MembershipEpoch) {
 // since it left the group. Its peers must still supply what it lacks, and repair its damaged
 // blocks.
 func TestR29ExcludedCopyCatchesUpFromNewerMembers(t *testing.T) {
+	t.Parallel()
 	donor := joined(t, daemonOn(t, memfs.New(0)), 10)
 	donor.write(1, 30)
 	donor.installed(3)

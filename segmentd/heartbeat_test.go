@@ -13,6 +13,7 @@ import (
 // TestSettingsReachTheDaemon checks that the settings in a heartbeat reply take effect, and that a
 // reply without settings changes nothing.
 func TestSettingsReachTheDaemon(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	upTo := func(want int) func() bool {
 		return func() bool {
@@ -40,6 +41,7 @@ func TestSettingsReachTheDaemon(t *testing.T) {
 // TestH21VolumeUsageIsReported checks that heartbeats report each volume's usage of the disk, and report it
 // again when it changes or a leader asks.
 func TestH21VolumeUsageIsReported(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	told := func(what string, want Report) {
 		t.Helper()
@@ -69,6 +71,7 @@ func TestH21VolumeUsageIsReported(t *testing.T) {
 // TestH32DaemonFindsWhatIsMissing covers a daemon that has fewer copies than are placed on its
 // disk. It reports the missing ones until they are created, or are no longer placed there.
 func TestH32DaemonFindsWhatIsMissing(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	id := d.Server.Identity()
 	other := block.SegmentID{4}

@@ -115,6 +115,7 @@ func sameDigests(t *testing.T, at block.LSN, a, b *copyOf) {
 // TestR22FullHydrationFromSeveralPeers checks that an empty segment fetches leaves from all peers,
 // then records, and ends up identical to them. Overwritten data is not transferred.
 func TestR22FullHydrationFromSeveralPeers(t *testing.T) {
+	t.Parallel()
 	var donors []*copyOf
 	for n := range byte(3) {
 		d := copyOn(t, memfs.New(0), 10+n)
@@ -159,6 +160,7 @@ func TestR22FullHydrationFromSeveralPeers(t *testing.T) {
 // TestR21LogIsGone checks that a lagging segment catches up from the changed leaves if no peer has
 // the records. Here the peer lacks them because it was itself hydrated.
 func TestR21LogIsGone(t *testing.T) {
+	t.Parallel()
 	first := copyOn(t, memfs.New(0), 10)
 	first.write(1, 300) // more than can arrive as records before all peers are known
 	late := copyOn(t, memfs.New(0), 4)
@@ -179,6 +181,7 @@ func TestR21LogIsGone(t *testing.T) {
 // TestR21CorruptRecordIsBypassed covers a record that is corrupt in the only log that has it. It
 // has since been overwritten, so it is never repaired. The live data arrives in leaves.
 func TestR21CorruptRecordIsBypassed(t *testing.T) {
+	t.Parallel()
 	donor := copyOn(t, memfs.New(0), 10)
 	donor.write(1, 30)
 	donor.rot(data('a'+2, 1)) // record 2, which record 26 trims
@@ -194,6 +197,7 @@ func TestR21CorruptRecordIsBypassed(t *testing.T) {
 // TestR22HydrationResumesAfterARestart checks that leaves that have arrived are not fetched again,
 // and that the SCL does not advance until all have arrived.
 func TestR22HydrationResumesAfterARestart(t *testing.T) {
+	t.Parallel()
 	donor := copyOn(t, memfs.New(0), 10)
 	donor.write(1, 100)
 	top := lsn(1, 100)
@@ -233,6 +237,7 @@ func TestR22HydrationResumesAfterARestart(t *testing.T) {
 // TestR20GossipWithoutAGateway checks that a segment detects its own lag, and learns the epoch that
 // its peers have promised.
 func TestR20GossipWithoutAGateway(t *testing.T) {
+	t.Parallel()
 	donor := joined(t, daemonOn(t, memfs.New(0)), 10)
 	donor.write(1, 30)
 	late := joined(t, daemonOn(t, memfs.New(0)), 4)

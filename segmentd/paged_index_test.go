@@ -31,6 +31,7 @@ func pagedDaemon(t *testing.T, r wire.Record) (d *daemon, c *caller, log *logsto
 }
 
 func TestEvictedLeafServesReadsAndMaps(t *testing.T) {
+	t.Parallel()
 	r := record(lsn(1, 2), lsn(1, 1), 5, data('a', 2))
 	_, c, _, evicted := pagedDaemon(t, r)
 	evicted()
@@ -47,6 +48,7 @@ func TestEvictedLeafServesReadsAndMaps(t *testing.T) {
 
 // The log cannot rebuild a trimmed leaf of a segment that has copied blocks from peers.
 func TestLostLeafIsRefilledFromAPeer(t *testing.T) {
+	t.Parallel()
 	first, second := record(lsn(1, 2), lsn(1, 1), 5, data('a', 2)), wire.Record{Type: wire.RecordTrim, LSN: lsn(1, 3), Prev: lsn(1, 2), Block: 6, Count: 1}
 	d, c, log, evicted := pagedDaemon(t, first)
 	testutil.Must(t, log.BeginHydration())

@@ -38,6 +38,7 @@ func (c *caller) pushed(want wire.PushResult) {
 }
 
 func TestR34PeerCannotChooseThePayload(t *testing.T) {
+	t.Parallel()
 	d, ca := withCertificate(t, certs.Require)
 	gateway, peer := d.callAs(ca, certs.Name{Role: certs.Gateway, ID: "g1"}), d.callAs(ca, certs.Name{Role: certs.Segment, ID: "n2"})
 	gateway.send(join(1))
@@ -73,6 +74,7 @@ func TestR34PeerCannotChooseThePayload(t *testing.T) {
 // TestR36DaemonReportsThatItCannotForward covers a peer that the metadata service does not list, and
 // one that was rolled back to a release without chains. That one must be sent nothing.
 func TestR36DaemonReportsThatItCannotForward(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	gateway, payload := d.dial(), data('a', 16)
 	gateway.send(append(push(1, payload, "", "n3"), forward(1, payload, "")...))

@@ -16,6 +16,7 @@ import (
 // A node counts as unreachable if no other daemon has reached it within 10 s of a failure. Two
 // probes that time out take longer than that, so they must not delay the others.
 func TestL6HungPeerDelaysNoOtherProbe(t *testing.T) {
+	t.Parallel()
 	d := prepare(t, memfs.New(0))
 	d.clock.Advance(time.Minute) // probes time out by this clock
 	d.start()
@@ -45,6 +46,7 @@ func TestL6HungPeerDelaysNoOtherProbe(t *testing.T) {
 }
 
 func TestL6ResultsFitIntoAHeartbeat(t *testing.T) {
+	t.Parallel()
 	var w prober
 	for i := range 2 * metadata.MaxAsked {
 		if p := (wireclient.Peer{Address: strconv.Itoa(i)}); w.begin(p) {

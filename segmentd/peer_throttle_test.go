@@ -15,6 +15,7 @@ import (
 // TestR22RateYieldsToGateways checks that the rate is highest on an idle disk, and drops under
 // load, but never to zero. Records are always fetched faster than they are written.
 func TestR22RateYieldsToGateways(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ load, leaves, records block.ByteCount }{
 		{0, idleRate, idleRate},
 		{block.MiB, maxLoadedRate - 64*block.MiB, maxLoadedRate - 16*block.MiB},
@@ -33,6 +34,7 @@ func TestR22RateYieldsToGateways(t *testing.T) {
 // TestR22RateIsBounded checks that the cluster's setting caps the rate, but that a lagging segment
 // can still outpace its gateway.
 func TestR22RateIsBounded(t *testing.T) {
+	t.Parallel()
 	const maxRate = 100 * block.MiB
 	for _, c := range []struct{ load, leaves, records block.ByteCount }{
 		{0, maxRate, maxRate},
@@ -49,6 +51,7 @@ func TestR22RateIsBounded(t *testing.T) {
 // TestR22ASegmentIsHydratedInTime checks that, under any load and setting, a full segment is
 // hydrated before the logs from which it must continue are discarded.
 func TestR22ASegmentIsHydratedInTime(t *testing.T) {
+	t.Parallel()
 	const full = 10 * block.GiB
 	for _, size := range []block.ByteCount{0, block.GiB, full} {
 		give, take := rateFor(leafTraffic, block.GiB, minSendRateFor(size), minReceiveRate), rateFor(leafTraffic, block.GiB, minReceiveRateFor(size), minReceiveRate)
@@ -67,6 +70,7 @@ func TestR22ASegmentIsHydratedInTime(t *testing.T) {
 
 // TestR22LoadFades checks that a gateway that pauses briefly does not count as idle.
 func TestR22LoadFades(t *testing.T) {
+	t.Parallel()
 	load := estimateLoad(0, 4*block.MiB, loadEvery)
 	if load != 40*block.MiB {
 		t.Fatalf("load %v", load)
@@ -88,6 +92,7 @@ func TestR22LoadFades(t *testing.T) {
 // TestR22ThrottleKeepsTheRate checks that the throughput matches the rate, and that even the first
 // transfer takes the load into account.
 func TestR22ThrottleKeepsTheRate(t *testing.T) {
+	t.Parallel()
 	clk := clock.NewFake(time.Unix(1, 0))
 	served := block.ByteCount(0)
 	th := throttle{clock: clk, served: func() block.ByteCount { return served }}
@@ -143,6 +148,7 @@ func (*flushes) Failed(error)            {}
 // TestR22PeerTrafficIsNotLoad checks that leaves and records from peers do not count as
 // gateway writes. Otherwise a pull would throttle itself.
 func TestR22PeerTrafficIsNotLoad(t *testing.T) {
+	t.Parallel()
 	donor := copyOn(t, memfs.New(0), 10)
 	donor.write(1, 300) // more than can arrive as records before all peers are known
 	donor.write(301, 2) // not settled, so they arrive as records

@@ -72,6 +72,7 @@ func (d coldDaemon) wantBlocks() {
 // TestR32ShortReadsWaitForTheDiskTogether checks that the daemon asks the disk for all reads of a
 // round, and sends what it has in memory, before it waits for the first.
 func TestR32ShortReadsWaitForTheDiskTogether(t *testing.T) {
+	t.Parallel()
 	d := newColdDaemon(t)
 	var asked atomic.Int64
 	d.faults.Add(faultfs.Rule{Ops: faultfs.WillNeed, Advice: func(_ vfs.Offset, n int) { asked.Add(int64(n)) }})
@@ -89,6 +90,7 @@ func TestR32ShortReadsWaitForTheDiskTogether(t *testing.T) {
 // TestR32SlowDiskDoesNotBlockTheConnection checks that later requests are answered while a batch
 // waits for a disk that is known to be slow.
 func TestR32SlowDiskDoesNotBlockTheConnection(t *testing.T) {
+	t.Parallel()
 	d := newColdDaemon(t)
 	d.diskReads.mean.Store(int64(2 * slowDisk))
 	d.c.send(coldReads())
@@ -103,6 +105,7 @@ func TestR32SlowDiskDoesNotBlockTheConnection(t *testing.T) {
 // TestR32BatchesDoNotHideASlowDisk covers a batch in which only one read waits, because the disk has
 // served the others meanwhile.
 func TestR32BatchesDoNotHideASlowDisk(t *testing.T) {
+	t.Parallel()
 	d := newColdDaemon(t)
 	before := d.faults.Calls(faultfs.Read)
 	d.c.send(coldReads())
@@ -117,6 +120,7 @@ func TestR32BatchesDoNotHideASlowDisk(t *testing.T) {
 // TestR32ReadsAreServedAtTheMemoryLimit checks that a batch is served even if other reads have used
 // up the limit for background reads.
 func TestR32ReadsAreServedAtTheMemoryLimit(t *testing.T) {
+	t.Parallel()
 	d := newColdDaemon(t)
 	d.diskReads.mean.Store(int64(2 * slowDisk))
 	eventually(t, "the whole limit", func() bool { return d.diskReads.enter(block.Count(diskReadBytes / block.Size)) })
@@ -129,6 +133,7 @@ func TestR32ReadsAreServedAtTheMemoryLimit(t *testing.T) {
 // TestR32ScrubberDoesNotUseUpTheLimit checks that a batch is admitted while the scrubber asks whether
 // the disk is busy. A batch that is refused blocks its connection, however slow the disk is.
 func TestR32ScrubberDoesNotUseUpTheLimit(t *testing.T) {
+	t.Parallel()
 	var disk diskReads
 	var done atomic.Bool
 	var scrubber sync.WaitGroup
@@ -150,6 +155,7 @@ func TestR32ScrubberDoesNotUseUpTheLimit(t *testing.T) {
 // TestR32BrokenConnectionFinishesItsReads checks that a round that ends in an invalid frame leaves
 // no read unfinished, which would keep its log file from being freed.
 func TestR32BrokenConnectionFinishesItsReads(t *testing.T) {
+	t.Parallel()
 	d := newColdDaemon(t)
 	d.release()
 	before := d.faults.Calls(faultfs.Read)

@@ -56,6 +56,7 @@ func (permissiveRegistry) PeersWithin(context.Context, block.VolumeID, block.PGI
 // A data directory that has lost its log must not come back as an empty disk under its old id,
 // because it has acknowledged records that it no longer has (R28, T13).
 func TestR28DirectoryWithoutItsLogIsRefused(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	start := func() error {
 		s, err := segmentd.Start(t.Context(), segmentd.Config{
@@ -118,6 +119,7 @@ func fill(t *testing.T, fsys vfs.FS, name string) {
 // A daemon can start any number of times on a full disk, whose data is still readable (S3), and
 // increments its boot number each time (R28).
 func TestStartOnFullDisk(t *testing.T) {
+	t.Parallel()
 	disk := memfs.New(4 * block.MiB)
 	start := func() *segmentd.Server {
 		s, err := segmentd.Start(t.Context(), segmentd.Config{

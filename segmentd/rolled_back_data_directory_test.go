@@ -26,6 +26,7 @@ func (d *daemon) damaged(e block.VolumeEpoch, want bool) *caller {
 // segment may also have forgotten a promise, so it admits no messages until it has fetched the
 // volume's epoch.
 func TestD3StaleDirectoryDoesNotCountForData(t *testing.T) {
+	t.Parallel()
 	first := daemonOn(t, memfs.New(0))
 	first.opened().nc.Close()
 	if err := first.Close(); err != nil {
@@ -73,6 +74,7 @@ func TestD3StaleDirectoryDoesNotCountForData(t *testing.T) {
 // TestD3CopyMissingFromAStaleDirectoryIsCreatedStale checks that a segment that is missing from a stale
 // directory is created stale, because it may have existed in the lost state.
 func TestD3CopyMissingFromAStaleDirectoryIsCreatedStale(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.reg.set(func() { d.reg.placement.Doubtful, d.reg.epoch = true, 1 })
 	c := d.dial()
@@ -93,6 +95,7 @@ func TestD3CopyMissingFromAStaleDirectoryIsCreatedStale(t *testing.T) {
 // TestD5RolledBackDaemonExits checks that a daemon exits if its machine was rolled back with its
 // memory. There is then no start at which the rollback could be detected.
 func TestD5RolledBackDaemonExits(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.opened()
 	d.beat()
@@ -112,6 +115,7 @@ func TestD5RolledBackDaemonExits(t *testing.T) {
 // TestD6DaemonFoundStaleExits checks that a daemon exits when a gateway reports a rollback.
 // Its next start is told to mark its copies as stale.
 func TestD6DaemonFoundStaleExits(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.reg.set(func() { d.reg.orders.WentBack = true })
 	d.beat()
@@ -124,6 +128,7 @@ func TestD6DaemonFoundStaleExits(t *testing.T) {
 // TestD5RunningDaemonIsNotMarkedStale checks that a running daemon exits if it is found
 // stale, because it cannot mark its segments while it serves them.
 func TestD5RunningDaemonIsNotMarkedStale(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.reg.set(func() {
 		d.reg.beat, d.reg.older = block.Errorf(block.NotFound, "not registered"), &Older{Take: 7, Why: "a test"}
@@ -138,6 +143,7 @@ func TestD5RunningDaemonIsNotMarkedStale(t *testing.T) {
 // TestD4CleanShutdownIsReported checks that a daemon reports a clean shutdown with its final log length, so
 // that the next start need not wait.
 func TestD4CleanShutdownIsReported(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.opened()
 	if err := d.Close(); err != nil {
@@ -155,6 +161,7 @@ func TestD4CleanShutdownIsReported(t *testing.T) {
 // TestD8DirectoryStoresTheMetadataPosition checks that the service's position is saved after
 // a new election, once a minute, and at a clean shutdown.
 func TestD8DirectoryStoresTheMetadataPosition(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	kept := func(want string) {
 		t.Helper()
@@ -189,6 +196,7 @@ func TestD8DirectoryStoresTheMetadataPosition(t *testing.T) {
 // TestW2CopyIsComparedAfterAStart checks that after a start, a copy does not count as complete
 // until it has been compared with its peers, and that it catches up immediately.
 func TestW2CopyIsComparedAfterAStart(t *testing.T) {
+	t.Parallel()
 	donor := joined(t, daemonOn(t, memfs.New(0)), 10)
 	donor.write(1, 30)
 	late := joined(t, daemonOn(t, memfs.New(0)), 4)
@@ -222,6 +230,7 @@ func TestW2CopyIsComparedAfterAStart(t *testing.T) {
 // TestD3TrustedSegmentCountsAgain checks that a trusted segment counts for data only once it has
 // reached the best copy's SCL, and knows its volume's epoch.
 func TestD3TrustedSegmentCountsAgain(t *testing.T) {
+	t.Parallel()
 	first := daemonOn(t, memfs.New(0))
 	first.opened().nc.Close()
 	if err := first.Close(); err != nil {
@@ -258,6 +267,7 @@ func TestD3TrustedSegmentCountsAgain(t *testing.T) {
 // part of their logs. No writer can then tell them what is committed, so only the operator can
 // recover the group.
 func TestTrustedSegmentOnADamagedLogCountsAgain(t *testing.T) {
+	t.Parallel()
 	d := damagedLog(t)
 	d.reg.epochErr = block.Errorf(block.Unavailable, "not now")
 	d.start()
@@ -284,6 +294,7 @@ func (d *daemon) recoverEpochWith(h *replica, e block.VolumeEpoch) error {
 // TestD11OlderConnectionIsRefused checks that once an epoch's writer has joined over a new
 // connection, all messages on the older one are refused. No reply there can extend a lease.
 func TestD11OlderConnectionIsRefused(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	old := d.opened()
 	old.send(records(1, record(lsn(1, 2), lsn(1, 1), 0, data(1, 1))))

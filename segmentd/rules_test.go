@@ -19,6 +19,7 @@ import (
 // TestR1HelloForAnotherDaemonIsRefused checks that a HELLO for another cluster, disk or node is
 // refused with the reason, and that the connection is closed (trap T27).
 func TestR1HelloForAnotherDaemonIsRefused(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	for name, spoil := range map[string]func(*wire.Hello){
 		"cluster": func(h *wire.Hello) { h.Cluster[9]++ },
@@ -44,6 +45,7 @@ func TestR1HelloForAnotherDaemonIsRefused(t *testing.T) {
 // TestR1MessageForAnotherSegmentChangesNothing checks that each message's full identity is verified.
 // A mismatch is refused, and the connection stays open.
 func TestR1MessageForAnotherSegmentChangesNothing(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	other := ident(9)
@@ -90,6 +92,7 @@ func TestR1MessageForAnotherSegmentChangesNothing(t *testing.T) {
 // relies on the promise is sent, even on another connection. Once the reply has been sent, the
 // promise survives a power failure.
 func TestR2PromiseIsDurableBeforeItIsAnswered(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	other := d.dial()
@@ -124,6 +127,7 @@ func TestR2PromiseIsDurableBeforeItIsAnswered(t *testing.T) {
 // TestR2WriteRaisesThePromise checks that a WRITE with a higher epoch raises the promise, which
 // becomes durable with its records.
 func TestR2WriteRaisesThePromise(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	c.send(records(3, opening(lsn(3, 1), lsn(1, 1))))
@@ -141,6 +145,7 @@ func TestR2WriteRaisesThePromise(t *testing.T) {
 
 // TestR2ConfigIsKept checks that a higher membership epoch survives a crash.
 func TestR2ConfigIsKept(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	id := ident(1)
@@ -159,6 +164,7 @@ func TestR2ConfigIsKept(t *testing.T) {
 // TestR2FenceIsOrderedWithWrites checks that a fence follows all writes admitted before it, so that
 // its reply covers them, and that later writes are refused (trap T4).
 func TestR2FenceIsOrderedWithWrites(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	former, successor := d.opened(), d.dial()
 	release := d.stall()
@@ -190,6 +196,7 @@ func TestR2FenceIsOrderedWithWrites(t *testing.T) {
 // admission and its own enqueuing (trap T4). The window is too short for a test to hit, so
 // enqueueLocked asserts that the lock is held, in builds that check invariants.
 func TestR2EnqueueRequiresTheLock(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.opened()
 	rep := d.Server.segments.all()[0]
@@ -210,6 +217,7 @@ func TestR2EnqueueRequiresTheLock(t *testing.T) {
 // TestR2NothingSlipsBehindAFence has one gateway write as fast as it can while the next one fences
 // it. The SCL in the reply to the fence must be final every time.
 func TestR2NothingSlipsBehindAFence(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	last := d.opened()
 	end := lsn(1, 1)
@@ -251,6 +259,7 @@ func TestR2NothingSlipsBehindAFence(t *testing.T) {
 // TestR6AckComesAfterFdatasync checks that no ack is sent while the flush is blocked, and that an
 // acknowledged record survives a power failure.
 func TestR6AckComesAfterFdatasync(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	release := d.stall()
@@ -280,6 +289,7 @@ func TestR6AckComesAfterFdatasync(t *testing.T) {
 // TestR6OneAckForAllOfARound checks that the messages that arrive during a flush get one cumulative
 // ack, with the newest stamp.
 func TestR6OneAckForAllOfARound(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	release := d.stall()
@@ -304,6 +314,7 @@ func TestR6OneAckForAllOfARound(t *testing.T) {
 // TestR6OnlyTheChainIsAcknowledged checks that a record after a gap is stored but not acknowledged.
 // Once the gap is filled, both records are acknowledged.
 func TestR6OnlyTheChainIsAcknowledged(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	c.send(records(1, record(lsn(1, 3), lsn(1, 2), 0, data('b', 1))))
@@ -319,6 +330,7 @@ func TestR6OnlyTheChainIsAcknowledged(t *testing.T) {
 // TestR6FailedFlushIsNeverAcknowledged checks that a failed flush stops the log permanently (S3),
 // and that durable data can still be read.
 func TestR6FailedFlushIsNeverAcknowledged(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	c.send(records(1, record(lsn(1, 2), lsn(1, 1), 0, data('a', 1))))
@@ -342,6 +354,7 @@ func TestR6FailedFlushIsNeverAcknowledged(t *testing.T) {
 // TestR11ReadsAtAReadPoint checks that a read returns the newest version at or below the read
 // point, with its runs and checksums. The read point must be within [floor, SCL].
 func TestR11ReadsAtAReadPoint(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	zero := wire.Record{Type: wire.RecordZero, LSN: lsn(1, 4), Prev: lsn(1, 3), Block: 1, Count: 1}
@@ -389,6 +402,7 @@ func TestR11ReadsAtAReadPoint(t *testing.T) {
 // TestR12ReaderMustHaveJoined checks that reads are refused both for an epoch that has not joined
 // this segment, and for a fenced one.
 func TestR12ReaderMustHaveJoined(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	c.send(read(2, lsn(1, 1), 0, 1))
@@ -402,6 +416,7 @@ func TestR12ReaderMustHaveJoined(t *testing.T) {
 // TestR13FloorMovesWithTheWriter checks that the floor in a message takes effect once the chain has
 // reached it, and that reads below it are refused.
 func TestR13FloorMovesWithTheWriter(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	c.send(records(1, record(lsn(1, 2), lsn(1, 1), 0, data('a', 1)), record(lsn(1, 3), lsn(1, 2), 0, data('b', 1))))
@@ -425,6 +440,7 @@ func TestR13FloorMovesWithTheWriter(t *testing.T) {
 // TestB3DamagedOnArrivalIsRefused checks that a record whose payload fails its checksum is refused
 // and counted, and does not reach the log.
 func TestB3DamagedOnArrivalIsRefused(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	frame := records(1, record(lsn(1, 2), lsn(1, 1), 0, data('a', 2)))
@@ -443,6 +459,7 @@ func TestB3DamagedOnArrivalIsRefused(t *testing.T) {
 // TestB3CorruptBlockIsRefusedThenRepaired checks that data that is corrupt on disk is never sent. A
 // MEND from the gateway rewrites the block, but only if it carries the correct data.
 func TestB3CorruptBlockIsRefusedThenRepaired(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	c := d.opened()
 	c.send(records(1, record(lsn(1, 2), lsn(1, 1), 5, data('a', 2))))
@@ -481,6 +498,7 @@ func TestB3CorruptBlockIsRefusedThenRepaired(t *testing.T) {
 // TestHomeIsKeptWarm checks that new writes are prefetched into memory on a reader's home segment,
 // but not after a one-off read.
 func TestHomeIsKeptWarm(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	var asked atomic.Int64
 	d.faults.Add(faultfs.Rule{Ops: faultfs.WillNeed, Pattern: "log-*", Advice: func(_ vfs.Offset, n int) { asked.Add(int64(n)) }})

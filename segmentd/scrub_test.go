@@ -55,6 +55,7 @@ func peerWith(t *testing.T, recs ...wire.Record) (*daemon, wireclient.Peer) {
 // repairs it from another copy without a gateway. A copy with a different version is not used. The
 // report lists the damage until it is repaired.
 func TestS1ScrubFindsDamageAndPeersRepairIt(t *testing.T) {
+	t.Parallel()
 	d, c := scrubbing(t, memfs.New(0))
 	open := opening(lsn(1, 1), 0)
 	_, wrong := peerWith(t, open, record(lsn(1, 2), lsn(1, 1), 5, data('x', 2)), record(lsn(1, 3), lsn(1, 2), 50, data('b', 60)))
@@ -79,6 +80,7 @@ func TestS1ScrubFindsDamageAndPeersRepairIt(t *testing.T) {
 // TestS2DamageThatAReadFindsIsRepaired checks that damage found by a read is repaired from a peer,
 // without waiting for a scrub.
 func TestS2DamageThatAReadFindsIsRepaired(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0)) // it never scrubs
 	c := d.opened()
 	rec := record(lsn(1, 2), lsn(1, 1), 5, data('a', 2))
@@ -112,6 +114,7 @@ func (c *caller) readsBack(at block.LSN, first block.Index, want []byte) {
 // TestS2HydratingSegmentRepairsBlocks covers a lagging copy in the middle of a hydration. It cannot serve
 // reads, but it can supply a block for a repair if it has the same version.
 func TestS2HydratingSegmentRepairsBlocks(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0)) // it never scrubs
 	c := d.opened()
 	recs := []wire.Record{record(lsn(1, 2), lsn(1, 1), 5, data('a', 2)), record(lsn(1, 3), lsn(1, 2), 9, data('b', 1))}
@@ -134,6 +137,7 @@ func TestS2HydratingSegmentRepairsBlocks(t *testing.T) {
 // TestS2UnrepairableBlockDelaysNoOther covers two damaged blocks, of which the peer has only the
 // second. That one is repaired, and the first stays pending.
 func TestS2UnrepairableBlockDelaysNoOther(t *testing.T) {
+	t.Parallel()
 	d, c := scrubbing(t, memfs.New(0))
 	open := opening(lsn(1, 1), 0)
 	late := record(lsn(1, 3), lsn(1, 2), 50, data('b', 60)) // the record that scrubbing wrote
@@ -150,6 +154,7 @@ func TestS2UnrepairableBlockDelaysNoOther(t *testing.T) {
 
 // TestS2RepairBatchesRotate checks that successive rounds try different damaged blocks.
 func TestS2RepairBatchesRotate(t *testing.T) {
+	t.Parallel()
 	for _, n := range []int{1, repairBatch, repairBatch + 1, 3*repairBatch - 1} {
 		bad, tried := make([]logstore.BadBlock, n), make(map[block.Index]bool)
 		for i := range bad {
@@ -169,6 +174,7 @@ func TestS2RepairBatchesRotate(t *testing.T) {
 // TestS1PassIsPacedAndResumes checks that a pass over a small disk takes at most a day, that its
 // progress survives a restart, and that the next pass starts a week later.
 func TestS1PassIsPacedAndResumes(t *testing.T) {
+	t.Parallel()
 	d, _ := scrubbing(t, memfs.New(0))
 	d.pass("a pass has ended", time.Second, func() bool { return d.Scrub().Passes == 1 })
 	first := d.Scrub()
@@ -193,6 +199,7 @@ func TestS1PassIsPacedAndResumes(t *testing.T) {
 // TestScrubPace checks that the remaining data is spread over the remaining time, at no less than
 // the minimum rate.
 func TestScrubPace(t *testing.T) {
+	t.Parallel()
 	week := DefaultScrubEvery
 	now := time.Unix(1_000_000, 0)
 	for name, c := range map[string]struct {

@@ -24,6 +24,7 @@ func (d *daemon) storedDescriptor() string {
 // TestD8DescriptorIsWrittenBeforeData checks that a segment's descriptor is written to disk when the
 // segment is created.
 func TestD8DescriptorIsWrittenBeforeData(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.reg.set(func() { d.reg.placement.Card = segment.Card{Text: "first", Member: 1} })
 	d.damaged(1, false)
@@ -35,6 +36,7 @@ func TestD8DescriptorIsWrittenBeforeData(t *testing.T) {
 // TestD8DescriptorsAreRefreshed checks that a descriptor is refreshed only if it is missing, the group has
 // changed, or the volume has grown.
 func TestD8DescriptorsAreRefreshed(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.damaged(1, false)
 	renewed := func(when string, grown []block.VolumeID, offered, want segment.Card) {
@@ -68,6 +70,7 @@ func TestD8DescriptorsAreRefreshed(t *testing.T) {
 // TestK22DescriptorsMarkAVolumeComplete checks that the complete mark is on disk before a heartbeat
 // reports it. The mark is permanent, whatever the metadata service later says about the volume.
 func TestK22DescriptorsMarkAVolumeComplete(t *testing.T) {
+	t.Parallel()
 	d := daemonOn(t, memfs.New(0))
 	d.damaged(1, false)
 	told := func() []block.VolumeID { r := d.Report(); return r.Whole }

@@ -19,6 +19,7 @@ import (
 // the list or reduced to read-only, and that other clients stay. The new list is in force once that
 // client has no requests in flight.
 func TestC9RevokedClientIsDisconnected(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	meet := func(name string) (*AdmittedClient, *fakePeer) {
 		t.Helper()
@@ -69,6 +70,7 @@ func TestC9RevokedClientIsDisconnected(t *testing.T) {
 // TestC9EachClientIsReportedOnce checks that a client with several connections is reported once,
 // with its highest right.
 func TestC9EachClientIsReportedOnce(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	s.clients.applyAccess(&metadata.Access{Number: 1, Clients: []metadata.Allowed{{Client: "web1", ReadOnly: true}, {Client: "web2"}}})
 	meet := func(c Client) {
@@ -93,6 +95,7 @@ func TestC9EachClientIsReportedOnce(t *testing.T) {
 // TestC9ClientRevokedDuringAdmission changes the list after a client is admitted, but before its
 // connection is registered.
 func TestC9ClientRevokedDuringAdmission(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	g, err := s.Meet(t.Context(), Client{Name: "web1"})
 	if err != nil {
@@ -159,6 +162,7 @@ func failedWrite(t *testing.T) *scripted {
 // TestU5FailedWriteIsAwaited checks that a write that got EIO, but can still
 // commit, delays both the confirmation of a revocation and the next client.
 func TestU5FailedWriteIsAwaited(t *testing.T) {
+	t.Parallel()
 	s := failedWrite(t)
 	s.v.clients.applyAccess(listOf(2, "web1", "web2", "web3"))
 	if n := *s.v.clients.accessInForce(); n != 2 {
@@ -185,6 +189,7 @@ func TestU5FailedWriteIsAwaited(t *testing.T) {
 // TestU5NextClientWaits checks that a new client is admitted as soon as the removed client's
 // requests have ended.
 func TestU5NextClientWaits(t *testing.T) {
+	t.Parallel()
 	s, web1, _ := writing(t)
 	s.v.clients.applyAccess(listOf(2, "web2"))
 	met, timers := make(chan error, 1), s.clock.Running()
@@ -208,6 +213,7 @@ func TestU5NextClientWaits(t *testing.T) {
 // TestU5EndedVolumeConfirmsNothing checks that dropping failed writes does not count as committing
 // them.
 func TestU5EndedVolumeConfirmsNothing(t *testing.T) {
+	t.Parallel()
 	s := failedWrite(t)
 	s.v.clients.applyAccess(listOf(2, "web2"))
 	s.v.cfg.Metadata = &closeRecorder{}
@@ -222,6 +228,7 @@ func TestU5EndedVolumeConfirmsNothing(t *testing.T) {
 // TestU5CloseWithOpenWritesIsUnclean checks that a shutdown is reported as unclean if the next
 // opening may recover unacknowledged writes.
 func TestU5CloseWithOpenWritesIsUnclean(t *testing.T) {
+	t.Parallel()
 	outstanding, _, _ := writing(t)
 	committed, _, _ := writing(t)
 	for i := range quorum.Member(4) {
@@ -256,6 +263,7 @@ func (s *listService) NoteAttachedUnder(ctx context.Context, id block.VolumeID, 
 // TestU6GatewayAdoptsAttachmentList checks that a gateway neither admits nor restores a
 // removed attachment, even if it only sees the list that allows the client again.
 func TestU6GatewayAdoptsAttachmentList(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	service := &listService{attachmentStore: s.service}
 	s.cfg.Metadata = service
@@ -285,6 +293,7 @@ func TestU6GatewayAdoptsAttachmentList(t *testing.T) {
 // TestU6RemovedClientCannotBeginToWrite checks that a removed client's first write does not put it
 // back on the attachment list.
 func TestU6RemovedClientCannotBeginToWrite(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	web1 := s.attach("web1")
 	s.clients.applyAccess(listOf(1, "web2"))
@@ -296,6 +305,7 @@ func TestU6RemovedClientCannotBeginToWrite(t *testing.T) {
 
 // TestU6AttachmentHasCurrentCredentials checks a client that returns over another transport.
 func TestU6AttachmentHasCurrentCredentials(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	web1 := s.attach("web1")
 	s.next()
@@ -309,6 +319,7 @@ func TestU6AttachmentHasCurrentCredentials(t *testing.T) {
 // TestU4FenceOpensAndCloses checks that a worker fences a gateway that is cut off from the
 // metadata service and closes the volume cleanly, although it cannot read the volume's origin.
 func TestU4FenceOpensAndCloses(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	data := slices.Repeat([]byte{1}, block.Size)
@@ -333,6 +344,7 @@ func TestU4FenceOpensAndCloses(t *testing.T) {
 
 // TestU4FenceGivesUp checks that a worker that cannot open a group makes way for another one.
 func TestU4FenceGivesUp(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	v := scriptedVolume(t, fake, testIOTimeout)
 	v.epoch = 2
@@ -355,6 +367,7 @@ func TestU4FenceGivesUp(t *testing.T) {
 // TestU1ClonesDoNotShareAnExclusiveVolume has two machines with the holder's name. The NBD server lets
 // them take turns, and the volume sees both while the server decides between them.
 func TestU1ClonesDoNotShareAnExclusiveVolume(t *testing.T) {
+	t.Parallel()
 	start := func() (s *movingVolume, original, clone *AdmittedClient) {
 		s = newServed(t)
 		s.clients.applyAccess(&metadata.Access{Number: 1, All: true, Hold: metadata.Hold{Exclusive: true, Holder: "web1"}})

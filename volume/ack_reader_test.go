@@ -102,6 +102,7 @@ func invalidFrame() []byte {
 // TestAckReaderIsolatesBadConnection checks that bad input or the end of one connection does not
 // affect the ack reader's other connections.
 func TestAckReaderIsolatesBadConnection(t *testing.T) {
+	t.Parallel()
 	acks := newTestAckReader(t)
 	steady := connect(t, acks, nil)
 	refuse := wire.Refuse{Kind: block.Unavailable, Message: "unrouted"}
@@ -139,6 +140,7 @@ func TestAckReaderIsolatesBadConnection(t *testing.T) {
 // TestAckReaderHandlesBufferedFrames checks that data buffered during the handshake is processed.
 // It has left the socket, so the poller would never report it.
 func TestAckReaderHandlesBufferedFrames(t *testing.T) {
+	t.Parallel()
 	s := connect(t, newTestAckReader(t), invalidFrame())
 	if err := s.ended(t); !errors.Is(err, block.Invalid) {
 		t.Errorf("ended with %v, want kind invalid", err)
@@ -147,6 +149,7 @@ func TestAckReaderHandlesBufferedFrames(t *testing.T) {
 
 // TestAckReaderKeepsPartialFrame checks that a partial frame is kept until the rest arrives.
 func TestAckReaderKeepsPartialFrame(t *testing.T) {
+	t.Parallel()
 	s := connect(t, newTestAckReader(t), nil)
 	refuse := wire.Refuse{Kind: block.Unavailable, Message: "unrouted"}
 	frames := append(refuse.Append(nil, 7), invalidFrame()...)
@@ -166,6 +169,7 @@ func TestAckReaderKeepsPartialFrame(t *testing.T) {
 // TestStoppedAckReaderRefusesConnections checks that an ack reader that has stopped ends its
 // connections and accepts no new ones.
 func TestStoppedAckReaderRefusesConnections(t *testing.T) {
+	t.Parallel()
 	acks, err := newAckReader()
 	if err != nil {
 		t.Fatal(err)

@@ -80,6 +80,7 @@ func (s *movingVolume) reconnect(former ...*AdmittedClient) (clients []*Admitted
 // TestA12OutdatedClientIsRefused has a machine wait for a gateway while others use its volume. It
 // may resume unless a client that had not written before has written since.
 func TestA12OutdatedClientIsRefused(t *testing.T) {
+	t.Parallel()
 	for what, others := range map[string]struct {
 		do  func(s *movingVolume)
 		may bool
@@ -120,6 +121,7 @@ func TestA12OutdatedClientIsRefused(t *testing.T) {
 // TestA12SharingMachinesMayReconnect has two machines write concurrently, as with a cluster
 // file system. Both may reconnect, even if the first one writes before the second is back.
 func TestA12SharingMachinesMayReconnect(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	web1, web2 := s.attach("web1"), s.attach("web2")
 	s.write(web1)
@@ -134,6 +136,7 @@ func TestA12SharingMachinesMayReconnect(t *testing.T) {
 // TestA12FirstWriteWaitsForMetadata checks that a client's first write waits while the
 // metadata service is unreachable, and is dropped if the client disconnects.
 func TestA12FirstWriteWaitsForMetadata(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	web1 := s.attach("web1")
 	s.service.err = block.Errorf(block.Unavailable, "no leader")
@@ -159,6 +162,7 @@ func (m *fakePeer) Expel()       { m.gone = true }
 // TestA12UnreachableMachineCountsAsDisconnected checks that an unreachable machine counts as
 // disconnected when another client starts to write, although its connection is still open.
 func TestA12UnreachableMachineCountsAsDisconnected(t *testing.T) {
+	t.Parallel()
 	for _, gone := range []bool{false, true} {
 		s := newServed(t)
 		web1 := s.attach("web1")
@@ -173,6 +177,7 @@ func TestA12UnreachableMachineCountsAsDisconnected(t *testing.T) {
 // TestA7DownMachineReleasesItsName checks that a lease report lists a client without its
 // attachment once its machine has stopped responding.
 func TestA7DownMachineReleasesItsName(t *testing.T) {
+	t.Parallel()
 	s := newServed(t)
 	web1 := s.attach("web1")
 	machine := &fakePeer{}

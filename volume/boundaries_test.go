@@ -29,6 +29,7 @@ func sized(t *testing.T, size, pg block.ByteCount) *system {
 // offset, up to the last byte of a volume whose last group has three blocks. Rounded out to whole
 // blocks, such a read is larger than any buffer.
 func TestB1LongestRequestsAtOddOffsets(t *testing.T) {
+	t.Parallel()
 	const size = maxRequest + 4*block.MiB + 3*block.Size
 	g := sized(t, size, 12*block.MiB).open()
 	model := make([]byte, size)
@@ -55,6 +56,7 @@ func TestB1LongestRequestsAtOddOffsets(t *testing.T) {
 // TestB1ReadsOfAllShapes checks that a read returns exactly the requested bytes, wherever it starts
 // and ends. Long reads are split into parts.
 func TestB1ReadsOfAllShapes(t *testing.T) {
+	t.Parallel()
 	g := newSystem(t).open()
 	model := make([]byte, 4*testPG)
 	rand.NewChaCha8([32]byte{2}).Read(model)
@@ -77,6 +79,7 @@ func TestB1ReadsOfAllShapes(t *testing.T) {
 // NBD request, at odd offsets. It covers one large group, many groups, and the end of the largest
 // volume.
 func TestB4LongestRangesWithoutPayload(t *testing.T) {
+	t.Parallel()
 	const most = block.ByteCount(math.MaxUint32)
 	for name, shape := range map[string]struct{ size, pg, at block.ByteCount }{
 		"one group":      {16 * block.GiB, 10 * block.GiB, block.GiB + 1},
@@ -126,6 +129,7 @@ func TestB4LongestRangesWithoutPayload(t *testing.T) {
 // TestRangesBeyondTheEnd checks that a range is rejected if it starts or ends beyond the volume, or
 // if its end overflows 64 bits.
 func TestRangesBeyondTheEnd(t *testing.T) {
+	t.Parallel()
 	const size = block.MaxVolumeSize
 	g := sized(t, size, 128*block.MiB).open()
 	for _, r := range []struct {
@@ -167,6 +171,7 @@ func TestRangesBeyondTheEnd(t *testing.T) {
 // TestR10PartialBlocksCountTowardAdmission checks the memory charged for partial blocks, which
 // makes an unaligned zeroing request wait for admission like a write.
 func TestR10PartialBlocksCountTowardAdmission(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		off  block.Offset
 		n    block.ByteCount

@@ -18,6 +18,7 @@ import (
 // TestH32RepairWorkerStaysWhileACopyIsStale checks that a repair worker runs while a copy is stale,
 // and exits afterward.
 func TestH32RepairWorkerStaysWhileACopyIsStale(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	v := scriptedVolume(t, fake, testIOTimeout)
 	v.ctx, v.cancel = context.WithCancel(t.Context())
@@ -59,6 +60,7 @@ func TestH32RepairWorkerStaysWhileACopyIsStale(t *testing.T) {
 // TestH2TakeoverOfUnusedVolumeIsNoError checks the log when another gateway takes over a volume. It
 // is an error only if a client is cut off, and not for an unused volume such as a repair worker's.
 func TestH2TakeoverOfUnusedVolumeIsNoError(t *testing.T) {
+	t.Parallel()
 	for _, used := range []bool{false, true} {
 		s := newSystem(t)
 		pool, ended := s.pool(), make(chan error, 1)

@@ -30,6 +30,7 @@ func (h *Handle) change(f func(h *Handle, w Waiter)) *testWaiter {
 // its client disconnects, whether that is noticed during the wait or on admission. Its bytes are
 // released, and a connected client proceeds.
 func TestD12DisconnectWhileWaitingForAdmission(t *testing.T) {
+	t.Parallel()
 	g := newSystem(t).open()
 	g.write(0, fill('.', 2*block.Size))
 	for name, early := range map[string]bool{"while it waits": true, "when there is room": false} {
@@ -70,6 +71,7 @@ func TestD12DisconnectWhileWaitingForAdmission(t *testing.T) {
 // TestA6EditOfAReplacedClient covers a partial-block write, which reads the block before it gets an
 // LSN. In the meantime its client reconnects and writes the same bytes again.
 func TestA6EditOfAReplacedClient(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('.', block.Size))
@@ -105,6 +107,7 @@ func TestA6EditOfAReplacedClient(t *testing.T) {
 // TestD12DisconnectWhileWaitingForPlacement checks that a change waiting for its group to be placed
 // is dropped if its client disconnects, and that a newer write still completes.
 func TestD12DisconnectWhileWaitingForPlacement(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	s.meta.set(func() { s.meta.err = block.Errorf(block.Unavailable, "no nodes") })
@@ -126,6 +129,7 @@ func TestD12DisconnectWhileWaitingForPlacement(t *testing.T) {
 // TestD12DisconnectWhileGroupOpens checks the same for a change that waits for its group to open
 // while too few copies are up.
 func TestD12DisconnectWhileGroupOpens(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('.', 5*block.Size))
@@ -168,6 +172,7 @@ func TestD12DisconnectWhileGroupOpens(t *testing.T) {
 // TestD12NewerWaitsForOlder checks that a write that arrives just after its group was placed does
 // not overtake the writes that waited for the placement. Reads can already use the group.
 func TestD12NewerWaitsForOlder(t *testing.T) {
+	t.Parallel()
 	g := newSystem(t).open()
 	placed, resume := make(chan struct{}), make(chan struct{})
 	older := newTestWaiter()
@@ -210,6 +215,7 @@ func TestD12NewerWaitsForOlder(t *testing.T) {
 // TestD12PromptWritesSkipDisconnectCheck checks that changes that did not wait never check the
 // client's socket, which would cost a system call.
 func TestD12PromptWritesSkipDisconnectCheck(t *testing.T) {
+	t.Parallel()
 	g := newSystem(t).open()
 	g.write(0, fill('.', 64*block.Size))
 	for i := range 100 {

@@ -49,6 +49,7 @@ func (g *gateway) fillUp(size block.ByteCount) block.Offset {
 // any number of times, in whole or in part. Writes to new blocks are refused, except for a few
 // short ones, and a trim makes room.
 func TestT29OverwritesSucceedOnFullDisks(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	s.limitCapacity(20 * block.MiB)
 	s.meta.volume.Geometry = block.Geometry{Size: 64 * block.MiB, PGSize: 32 * block.MiB}
@@ -93,6 +94,7 @@ func TestT29OverwritesSucceedOnFullDisks(t *testing.T) {
 // TestD12DisconnectDuringOverwriteCheck covers a write to full disks, which waits for a segment to say
 // whether its blocks exist. Its client disconnects, so it must not replace acknowledged data.
 func TestD12DisconnectDuringOverwriteCheck(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	s.limitCapacity(20 * block.MiB)
 	s.meta.volume.Geometry = block.Geometry{Size: 64 * block.MiB, PGSize: 32 * block.MiB}

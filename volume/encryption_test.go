@@ -30,6 +30,7 @@ func (s *system) logged(k int) (all []logstore.Record) {
 // through this gateway and the next. No segment may receive plaintext, and zeroes must remain
 // records without payload.
 func TestE1OnlyTheGatewaySeesPlaintext(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	text := fill('T', 20*block.Size)
 	look := func(p []byte) {
@@ -72,6 +73,7 @@ func TestE1OnlyTheGatewaySeesPlaintext(t *testing.T) {
 // are resent records. Every written block must have its own nonce, and a record must be the same
 // bytes on every node.
 func TestE2NoncesAreNeverReused(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	for i := range 3 {
 		g := s.open()
@@ -107,6 +109,7 @@ func TestE2NoncesAreNeverReused(t *testing.T) {
 // TestE2VolumeReopensBeforeNoncesRunOut checks that a volume ends, in order to be reopened, before
 // its nonces are used up. If they do run out, no data is sent.
 func TestE2VolumeReopensBeforeNoncesRunOut(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -130,6 +133,7 @@ func TestE2VolumeReopensBeforeNoncesRunOut(t *testing.T) {
 // checksums. Clients must never see that, the node must be reported to the metadata service, and it
 // must end up with the right blocks.
 func TestE6SwappedBlocksAreReadFromAnotherCopy(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -174,6 +178,7 @@ func TestE6SwappedBlocksAreReadFromAnotherCopy(t *testing.T) {
 // TestE6RepairIncludesCipherMetadata checks that blocks that are corrupt on five of six disks are
 // repaired from the sixth, and can be decrypted afterward.
 func TestE6RepairIncludesCipherMetadata(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	g := s.open()
 	want := fill('a', 10*block.Size)
@@ -197,6 +202,7 @@ func TestE6RepairIncludesCipherMetadata(t *testing.T) {
 // TestE4OlderDaemonsGetNoEncryptedBlocks checks that a daemon that has not announced support for
 // encryption counts as down for an encrypted volume, and that the others continue.
 func TestE4OlderDaemonsGetNoEncryptedBlocks(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	before := func(p []byte) { // makes the daemon's handshake look like an older build's
 		h, err := wire.ParseHeader(p)
@@ -219,6 +225,7 @@ func TestE4OlderDaemonsGetNoEncryptedBlocks(t *testing.T) {
 // TestE4CatchUpIncludesCipherMetadata checks that blocks which a lagging or new segment copies from
 // its peers can be decrypted.
 func TestE4CatchUpIncludesCipherMetadata(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	g := s.open()
 	want := fill('a', 40*block.Size)
@@ -268,6 +275,7 @@ func newEncrypted(t *testing.T) *system {
 // TestE9MissingKeyLeavesCurrentGatewayAlone checks that a gateway without the key does not take the
 // volume from its current gateway.
 func TestE9MissingKeyLeavesCurrentGatewayAlone(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	g := s.open()
 	unavailable := errors.New("the key is unavailable")
@@ -286,6 +294,7 @@ func TestE9MissingKeyLeavesCurrentGatewayAlone(t *testing.T) {
 // TestE8NewKeyIsUsedAtOnce checks that the volume's gateway switches to a new key as soon as it can
 // unwrap it.
 func TestE8NewKeyIsUsedAtOnce(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	unavailable, missing := atomic.Bool{}, errors.New("the key is unavailable")
 	pool := s.pool()
@@ -326,6 +335,7 @@ func TestE8NewKeyIsUsedAtOnce(t *testing.T) {
 // TestE9MissingKeysAreReported checks that a gateway reports keys that it cannot unwrap,
 // while it continues with those that it has.
 func TestE9MissingKeysAreReported(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	unavailable := atomic.Bool{}
 	pool := s.pool()
@@ -362,6 +372,7 @@ func TestE9MissingKeysAreReported(t *testing.T) {
 // TestE1BackupGetsEncryptedBlocks checks that blocks which the gateway reads for the backup,
 // because no log has them anymore, are encrypted again for their location.
 func TestE1BackupGetsEncryptedBlocks(t *testing.T) {
+	t.Parallel()
 	g := newEncrypted(t).open()
 	data := bytes.Repeat([]byte{7}, 2*block.Size)
 	tap := Tap{v: g.v}

@@ -41,6 +41,7 @@ func (g *gateway) must(f func(h *Handle, w Waiter)) {
 // TestR1WrongDaemonAtAddress checks that there is no connection while an address leads to
 // another daemon, and that the link comes up once the address is right again.
 func TestR1WrongDaemonAtAddress(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	s.nodes[5].relay.to.Store(s.nodes[4].daemon.Addr().String())
 	g := s.open()
@@ -56,6 +57,7 @@ func TestR1WrongDaemonAtAddress(t *testing.T) {
 
 // TestR1AckForAnotherMemberIsIgnored checks that an ack counts only for the member that it names.
 func TestR1AckForAnotherMemberIsIgnored(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -83,6 +85,7 @@ func TestR1AckForAnotherMemberIsIgnored(t *testing.T) {
 // Requests in flight and all later requests get Fenced, and neither succeed nor fail for another
 // reason (trap T32).
 func TestR3SuccessorEndsTheVolume(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	former := s.open()
 	former.write(0, fill('a', block.Size))
@@ -120,6 +123,7 @@ func TestR3SuccessorEndsTheVolume(t *testing.T) {
 // TestD10FencedErrorNamesTheCause checks that the error distinguishes a writer under the same epoch
 // from a successor.
 func TestD10FencedErrorNamesTheCause(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	for epoch, want := range map[block.VolumeEpoch]string{g.v.Epoch(): "using this gateway's own epoch", g.v.Epoch() + 1: "another gateway has opened it"} {
@@ -132,6 +136,7 @@ func TestD10FencedErrorNamesTheCause(t *testing.T) {
 // TestR3MetadataEndsTheVolume checks that a volume also ends when the metadata service reports a
 // higher epoch.
 func TestR3MetadataEndsTheVolume(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -142,6 +147,7 @@ func TestR3MetadataEndsTheVolume(t *testing.T) {
 
 // TestR3DeletedVolumeEnds checks that a volume ends when it is deleted.
 func TestR3DeletedVolumeEnds(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	s.meta.set(func() { s.meta.err = block.Errorf(block.NotFound, "no such volume") })
@@ -151,6 +157,7 @@ func TestR3DeletedVolumeEnds(t *testing.T) {
 // TestR3WriteRacingWithFenceCompletes checks that a write is completed if it was admitted before
 // the machine died but reaches the machine afterward.
 func TestR3WriteRacingWithFenceCompletes(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -175,6 +182,7 @@ func TestR3WriteRacingWithFenceCompletes(t *testing.T) {
 // TestR8DaemonThatWasDownBecomesComplete checks that a daemon catches up after downtime, from the
 // writer's ring or from a peer, and ends up with the same data as the others.
 func TestR8DaemonThatWasDownBecomesComplete(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', int(block.MiB)))
@@ -205,6 +213,7 @@ func TestR8DaemonThatWasDownBecomesComplete(t *testing.T) {
 // TestR10PendingIsBounded checks that a write beyond the pending limit blocks until other writes
 // complete or the volume ends.
 func TestR10PendingIsBounded(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -261,6 +270,7 @@ func TestR10PendingIsBounded(t *testing.T) {
 // a read quorum is reachable, although a complete copy is up. It is served once the metadata
 // service confirms the epoch (protocol §2.4).
 func TestR14ReadsStopWithTheLease(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	s.hold = time.Second
 	c := newPausableClock().stop()
@@ -288,6 +298,7 @@ func TestR14ReadsStopWithTheLease(t *testing.T) {
 // TestR14CloseReportsWhetherLeasesExpired checks that a clean shutdown reports that no earlier
 // gateway can read, so that the next one need not wait.
 func TestR14CloseReportsWhetherLeasesExpired(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -312,6 +323,7 @@ func TestR14CloseReportsWhetherLeasesExpired(t *testing.T) {
 // TestB5WritesContinueWithTwoOfSixDown checks that writes continue with two of six nodes down and
 // wait with three down, and that reads continue with five down.
 func TestB5WritesContinueWithTwoOfSixDown(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -341,6 +353,7 @@ func TestB5WritesContinueWithTwoOfSixDown(t *testing.T) {
 // TestB5RequestsTimeOutWithoutQuorum checks that a write without a quorum, and a read without a
 // complete copy, fail with Unavailable after the I/O timeout.
 func TestB5RequestsTimeOutWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -384,6 +397,7 @@ func TestB5RequestsTimeOutWithoutQuorum(t *testing.T) {
 // TestB5PlacementTimesOut checks that a write to a group that cannot be placed waits and then
 // fails, or completes if the metadata service returns in time.
 func TestB5PlacementTimesOut(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	s.hold = time.Second
 	c := newPausableClock().stop()
@@ -408,6 +422,7 @@ func TestB5PlacementTimesOut(t *testing.T) {
 // TestB6SlowDaemonCostsNothing checks that a daemon that never acknowledges delays no writes, and
 // that the data queued for it is bounded.
 func TestB6SlowDaemonCostsNothing(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -428,6 +443,7 @@ func TestB6SlowDaemonCostsNothing(t *testing.T) {
 // gateway died. The next gateway may or may not show it. All later gateways must show the same
 // result, whichever nodes are down.
 func TestB7RecoveredWriteStaysVisible(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -464,6 +480,7 @@ func TestB7RecoveredWriteStaysVisible(t *testing.T) {
 // TestFlushCompletesImmediately checks that a flush waits for nothing, not even writes in flight,
 // because acknowledged writes are already durable.
 func TestFlushCompletesImmediately(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -492,6 +509,7 @@ func TestFlushCompletesImmediately(t *testing.T) {
 // TestRangesAreChecked checks that nothing is read or written beyond the end, and that a running
 // gateway picks up a larger size.
 func TestRangesAreChecked(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	end := block.Offset(4 * testPG)

@@ -54,6 +54,7 @@ func (oldestRefused) OldestMoment(context.Context, block.VolumeID, block.VolumeE
 // A clone's first restore point has epoch 0, which the metadata service would interpret as a
 // different request.
 func TestE8OldestPointOfACloneIsNotReported(t *testing.T) {
+	t.Parallel()
 	tap := Tap{v: &Volume{}}
 	tap.v.cfg.Metadata = oldestRefused{}
 	if err := tap.Oldest(t.Context(), 0); err != nil {
@@ -66,6 +67,7 @@ func TestE8OldestPointOfACloneIsNotReported(t *testing.T) {
 
 // Backup sessions follow each other on one tap, and each may end while it sleeps.
 func TestK6WakeDoesNotWaitForASleeperThatLeft(t *testing.T) {
+	t.Parallel()
 	d := newIdleWait()
 	done := make(chan struct{})
 	close(done)
@@ -77,6 +79,7 @@ func TestK6WakeDoesNotWaitForASleeperThatLeft(t *testing.T) {
 
 // With more than a thousand busy groups, a group's share of maxRingBytes is less than one record.
 func TestK7BackupLearnsOfRecordsThatLeftTheRing(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	v := scriptedVolume(t, fake, time.Hour)
 	buf := slab.Get(int(block.MaxRecordBytes))

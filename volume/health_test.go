@@ -14,6 +14,7 @@ import (
 // TestH28ReducedGroupsAreReportedLast checks the order of groups when not all fit in a lease
 // renewal. Groups that only run without a zone must not crowd out the others.
 func TestH28ReducedGroupsAreReportedLast(t *testing.T) {
+	t.Parallel()
 	group := func(i block.PGIndex, copies uint32) metadata.GroupLack {
 		return metadata.GroupLack{PG: i, Lack: metadata.Lack{Copies: copies}}
 	}
@@ -36,6 +37,7 @@ func TestH28ReducedGroupsAreReportedLast(t *testing.T) {
 // and its boot number must be reported to the metadata service even after this copy has caught up,
 // because the node holds other copies.
 func TestD6RolledBackDiskIsReported(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -65,6 +67,7 @@ func TestD6RolledBackDiskIsReported(t *testing.T) {
 // A volume reports its traffic when it is opened and then every 5 s, with a different phase for
 // each volume.
 func TestTrafficIsReportedPeriodically(t *testing.T) {
+	t.Parallel()
 	for _, last := range []byte{0, 128, 255} {
 		var tr Traffic
 		id := block.VolumeID{15: last}

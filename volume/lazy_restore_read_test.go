@@ -139,6 +139,7 @@ func (m *fakeMetadata) whole() bool {
 // TestK15LocalDataOverridesOrigin checks that a volume that is still copying its data reads as the
 // origin plus the clients' changes, whatever the clients do and however often the gateway dies.
 func TestK15LocalDataOverridesOrigin(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(3) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()

@@ -25,6 +25,7 @@ func (s *system) cutOffMetadata() {
 // TestR3RefusedWriteEndsTheVolume checks that a segment's refusal of a record is enough to detect a
 // successor.
 func TestR3RefusedWriteEndsTheVolume(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	former := s.openOn(newPausableClock().stop()) // its lease does not expire
 	former.write(0, fill('a', block.Size))
@@ -38,6 +39,7 @@ func TestR3RefusedWriteEndsTheVolume(t *testing.T) {
 // TestR3IdleVolumeEnds checks that a volume without requests detects a successor through the pings
 // that follow recent use.
 func TestR3IdleVolumeEnds(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	former := s.open()
 	former.write(0, fill('a', block.Size))
@@ -50,6 +52,7 @@ func TestR3IdleVolumeEnds(t *testing.T) {
 // TestR3RefusedReadEndsTheVolume checks that the refusal of a read is also enough, when nothing
 // sent on the record connections arrives.
 func TestR3RefusedReadEndsTheVolume(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	former := s.openOn(newPausableClock().stop()) // its lease does not expire
 	former.write(0, fill('a', block.Size))
@@ -73,6 +76,7 @@ func TestR3RefusedReadEndsTheVolume(t *testing.T) {
 // after the lease has expired. Although its data is correct, it completes only after the lease is
 // renewed.
 func TestR14AnswerAfterTheLeaseIsNotReturned(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -155,6 +159,7 @@ func (m *pausableClock) runUntil(t *testing.T, w *testWaiter) error {
 // TestR14SuspendedTimeCounts checks that a lease expires while the gateway's machine is suspended.
 // A read right after it resumes, before any timer fires or any message arrives, is not served.
 func TestR14SuspendedTimeCounts(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	mood := newPausableClock()
 	g := s.openOn(mood)
@@ -193,6 +198,7 @@ func TestR14SuspendedTimeCounts(t *testing.T) {
 // TestR14StoppedClockIsFenced covers a gateway whose clock has stopped, so that its lease never
 // seems to expire. Once a successor has fenced all segments, none of them serves it.
 func TestR14StoppedClockIsFenced(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	mood := newPausableClock()
 	former := s.openOn(mood)
@@ -223,6 +229,7 @@ func (w *writerLog) Heartbeat(_ context.Context, r segmentd.Report) (segmentd.Or
 // TestL13IdleClientIsReported checks that a daemon reports a gateway that writes or
 // pings, and stops reporting it when it does neither.
 func TestL13IdleClientIsReported(t *testing.T) {
+	t.Parallel()
 	s, heard := newSystem(t), &writerLog{}
 	n := s.nodes[0]
 	n.kill()
@@ -285,6 +292,7 @@ func (g *gateway) cutOff() {
 // TestR14GroupOfAShortLivedOwner has a gateway place a group and then lose the volume while its own
 // predecessor may still treat the group as empty.
 func TestR14GroupOfAShortLivedOwner(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	first := s.open()
 	first.cutOff()
@@ -301,6 +309,7 @@ func TestR14GroupOfAShortLivedOwner(t *testing.T) {
 // TestR14GroupWhoseOwnerDoesNotKnowIt has a group placed while the reply to its owner is lost. The
 // owner itself then treats the group as empty, however long it has had the volume.
 func TestR14GroupWhoseOwnerDoesNotKnowIt(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	first := s.open()
 	s.meta.set(func() { s.meta.lose = true })

@@ -14,6 +14,7 @@ import (
 // TestManagerSharesAVolume checks that clients share one open volume. It is closed some time after
 // the last client leaves, and reopened for the next.
 func TestManagerSharesAVolume(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	pool := s.pool()
 	defer pool.Close()
@@ -70,6 +71,7 @@ func TestManagerSharesAVolume(t *testing.T) {
 // TestA7UnusedVolumeIsReleased checks that an unused volume is closed immediately when
 // another gateway waits for it, but a volume in use is not.
 func TestA7UnusedVolumeIsReleased(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	pool := s.poolOn(clock.NewFake(time.Unix(1000, 0))) // the linger timer never fires
 	defer pool.Close()
@@ -98,6 +100,7 @@ func TestA7UnusedVolumeIsReleased(t *testing.T) {
 // TestA7RefusedOpenIsRetriedOnce checks that a refused open is retried once, because a client
 // may arrive here before its old gateway notices that it has left.
 func TestA7RefusedOpenIsRetriedOnce(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	m := s.manager()
 	s.meta.set(func() { s.meta.held = 3 })
@@ -114,6 +117,7 @@ func TestA7RefusedOpenIsRetriedOnce(t *testing.T) {
 // TestOpenDoneWhenAllAreOpen checks that the metadata service is told once when all groups are
 // open, even if no client uses them.
 func TestOpenDoneWhenAllAreOpen(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	for i := range 4 {
@@ -135,6 +139,7 @@ func TestOpenDoneWhenAllAreOpen(t *testing.T) {
 // TestTakeoverIsDoneOnce checks that a gateway with Takeover set does not forcibly take back a
 // volume that was taken from it.
 func TestTakeoverIsDoneOnce(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	pool := s.pool()
 	defer pool.Close()
@@ -184,6 +189,7 @@ func (s *system) manager() *Manager {
 // although the previous volume of that name is still open here. The previous volume ends
 // immediately.
 func TestD13NameOfADeletedVolume(t *testing.T) {
+	t.Parallel()
 	for _, attached := range []bool{true, false} {
 		s := newSystem(t)
 		m := s.manager()
@@ -232,6 +238,7 @@ func TestD13NameOfADeletedVolume(t *testing.T) {
 // TestD13RenamedVolume checks that a renamed volume ends for clients that use the old name, and is
 // reopened for clients that use the new one.
 func TestD13RenamedVolume(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	m := s.manager()
 	old, err := m.Acquire(t.Context(), testVolume, "v")
@@ -253,6 +260,7 @@ func TestD13RenamedVolume(t *testing.T) {
 // TestUnattendedOpeningNeverTakesOver checks that a gateway with --force uses that only for
 // clients.
 func TestUnattendedOpeningNeverTakesOver(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	pool := s.poolOn(clock.Real())
 	defer pool.Close()

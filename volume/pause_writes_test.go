@@ -9,6 +9,7 @@ import (
 )
 
 func TestK56PauseHoldsNewWrites(t *testing.T) {
+	t.Parallel()
 	g := newSystem(t).open()
 	before, after := fill(1, block.Size), fill(2, block.Size)
 	for _, hangUp := range []bool{false, true} {

@@ -75,6 +75,7 @@ func (g *gateway) wantSettled(want []byte) {
 }
 
 func TestR33ChainedWritesKeepTheirOrder(t *testing.T) {
+	t.Parallel()
 	for name, s := range map[string]*system{"plain": newSystem(t), "TLS": tlsSystem(t, fill('S', 64))} {
 		t.Log(name)
 		g := s.openChained()
@@ -84,6 +85,7 @@ func TestR33ChainedWritesKeepTheirOrder(t *testing.T) {
 }
 
 func TestR33KeyRotationDuringChainedWrites(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	g := s.openChained()
 	g.writeChained(fill('S', int(payloadchain.MinPayload)), 6)
@@ -97,6 +99,7 @@ func TestR33KeyRotationDuringChainedWrites(t *testing.T) {
 }
 
 func TestR33OlderDaemonsAreInNoChain(t *testing.T) {
+	t.Parallel()
 	g := newSystem(t).openChained()
 	for _, l := range g.pool.all()[:3] {
 		l.level.Store(uint32(wire.SealsLevel))
@@ -105,6 +108,7 @@ func TestR33OlderDaemonsAreInNoChain(t *testing.T) {
 }
 
 func TestR36WritesPassAFailedDaemon(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		node         int
 		fail, repair func(*node)
@@ -126,6 +130,7 @@ func TestR36WritesPassAFailedDaemon(t *testing.T) {
 // TestR37UnknownTokenCausesARejoin has the gateway believe that all daemons hold a payload that never
 // reaches them.
 func TestR37UnknownTokenCausesARejoin(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.openChained()
 	c, conns := &g.pool.chains, map[*link]*recordConn{}

@@ -200,6 +200,7 @@ func (g *gateway) load(image []byte) (stop func() []byte) {
 // end up with everything written before and during the change, and the old one must be sent nothing
 // more.
 func TestR26SegmentIsReplacedUnderLoad(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(9, 40*block.Size))
@@ -230,6 +231,7 @@ func TestR26SegmentIsReplacedUnderLoad(t *testing.T) {
 // TestR25TwoOfSixFailWhileOneIsReplaced replaces a segment while its node and one other are down.
 // The remaining four form a write quorum of both sets.
 func TestR25TwoOfSixFailWhileOneIsReplaced(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(9, 40*block.Size))
@@ -246,6 +248,7 @@ func TestR25TwoOfSixFailWhileOneIsReplaced(t *testing.T) {
 // TestR26CancelRestoresTheOldSet cancels a change whose new node is down before it has hydrated. A
 // second change then succeeds.
 func TestR26CancelRestoresTheOldSet(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(9, 40*block.Size))
@@ -267,6 +270,7 @@ func TestR26CancelRestoresTheOldSet(t *testing.T) {
 // TestR23NextGatewayFinishesTheChange stops the gateway with two sets in force. The next gateway
 // opens the group with both and finishes the change.
 func TestR23NextGatewayFinishesTheChange(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(9, 40*block.Size))
@@ -289,6 +293,7 @@ func TestR23NextGatewayFinishesTheChange(t *testing.T) {
 // with both sets. Once the change is canceled, four of the old set are up, and they have every
 // acknowledged write.
 func TestR23CanceledChangeOpensTheGroup(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(9, 40*block.Size))
@@ -357,6 +362,7 @@ func (m *misplacing) PlaceAgain(context.Context, metadata.ChangeRef) (metadata.P
 // TestL6NewGroupIsPlacedAgain checks that a first write that waits for three unreachable nodes
 // succeeds after the group is placed on other nodes.
 func TestL6NewGroupIsPlacedAgain(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	service := &misplacing{fakeMetadata: s.meta}
 	for _, name := range []block.NodeID{"s0", "s1", "s2"} {
@@ -416,6 +422,7 @@ func (g *gateway) awaitSets(want string) {
 // after a third node dies, and another gateway takes over and finds all data. The nodes then
 // return, are taken back, and end up with everything.
 func TestR29ZoneIsLostForLong(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(1, 40*block.Size))
@@ -459,6 +466,7 @@ func TestR29ZoneIsLostForLong(t *testing.T) {
 // gateway dies while the zone is being dropped, and another while it is being taken back. That
 // second change is canceled because the zone is still down, and succeeds later.
 func TestR29NextGatewayContinuesZoneChange(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(1, 40*block.Size))

@@ -16,6 +16,7 @@ import (
 // TestR23UnopenedGroupsAreReported checks that after a delay the metadata service is told which
 // groups cannot be opened, so that the others may change. It is told again when all are open.
 func TestR23UnopenedGroupsAreReported(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	v := scriptedVolume(t, fake, testIOTimeout)
 	v.ctx, v.cancel = context.WithCancel(t.Context())
@@ -62,6 +63,7 @@ func TestR23UnopenedGroupsAreReported(t *testing.T) {
 // TestU3EndedOpeningReportsNothing checks that a volume that ends does not report its unopened
 // groups as open. The leader would conclude that former gateways are fenced.
 func TestU3EndedOpeningReportsNothing(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	v := scriptedVolume(t, fake, testIOTimeout)
 	v.ctx, v.cancel = context.WithCancel(t.Context())
@@ -126,6 +128,7 @@ func (s *system) spend(left *atomic.Int64) {
 // lost, an unacknowledged write may or may not survive, and data that was read once must stay (R4,
 // B7).
 func TestB7OpeningInterruptedAtEachStep(t *testing.T) {
+	t.Parallel()
 	const every = 3
 	s := newSystem(t)
 	g := s.open()
@@ -177,6 +180,7 @@ func TestB7OpeningInterruptedAtEachStep(t *testing.T) {
 // TestR14LeaseIsKeptWithoutMetadata checks that reads and writes of an open volume continue for
 // longer than a lease term while the metadata service is unreachable.
 func TestR14LeaseIsKeptWithoutMetadata(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))

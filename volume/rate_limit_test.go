@@ -22,6 +22,7 @@ func limitedTo(to metadata.Limits) (*Handle, *clock.Fake) {
 // TestH25Rates checks that requests and bytes proceed at their configured rates after 30 s of burst
 // credit.
 func TestH25Rates(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		limits metadata.Limits
 		bytes  block.ByteCount
@@ -56,6 +57,7 @@ func TestH25Rates(t *testing.T) {
 // TestH25NewLimitsApplyImmediately checks that new limits also apply to requests that are already
 // waiting.
 func TestH25NewLimitsApplyImmediately(t *testing.T) {
+	t.Parallel()
 	h, hand := limitedTo(metadata.Limits{Bandwidth: metadata.MinBandwidth})
 	for range 2 {
 		if !h.Limit(block.GiB, newTestWaiter()) {
@@ -80,6 +82,7 @@ func TestH25NewLimitsApplyImmediately(t *testing.T) {
 // TestH25WaitEndsWithTheConnection checks that a throttled request fails when its connection or the
 // volume ends.
 func TestH25WaitEndsWithTheConnection(t *testing.T) {
+	t.Parallel()
 	for what, end := range map[string]func(*Volume, *testWaiter){
 		"the client has gone":         func(_ *Volume, w *testWaiter) { w.gone.Store(true) },
 		"the client was replaced":     func(_ *Volume, w *testWaiter) { w.cut.Store(true) },
@@ -102,6 +105,7 @@ func TestH25WaitEndsWithTheConnection(t *testing.T) {
 // TestA8LimitsAreLiftedWhileADeviceGrows checks that limits are lifted only briefly, and only a few
 // times for each size.
 func TestA8LimitsAreLiftedWhileADeviceGrows(t *testing.T) {
+	t.Parallel()
 	h, hand := limitedTo(metadata.Limits{Bandwidth: metadata.MinBandwidth})
 	held := func() bool { return h.v.limiter.take(block.GiB) > 0 }
 	if held() || !held() {

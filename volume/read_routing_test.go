@@ -61,6 +61,7 @@ func (r routed) want(n block.Count, want quorum.Member, when string) {
 // different homes, and that a home loses the reads if it is down or more than twice as slow as the
 // best member.
 func TestR31TheHomeIsAskedUnlessItIsSlow(t *testing.T) {
+	t.Parallel()
 	r := newRouted(t)
 	for i := range 12 { // fewer than rotateEvery
 		r.become(block.PGIndex(i))
@@ -80,6 +81,7 @@ func TestR31TheHomeIsAskedUnlessItIsSlow(t *testing.T) {
 // TestR31RotationReachesEveryMember checks that even a very slow member is measured again, and that
 // a read sent by rotation is not flagged as Home.
 func TestR31RotationReachesEveryMember(t *testing.T) {
+	t.Parallel()
 	r := newRouted(t)
 	r.become(3)
 	r.links[2].reads.ewma.Store(int64(time.Hour))
@@ -99,6 +101,7 @@ func TestR31RotationReachesEveryMember(t *testing.T) {
 // TestR31OnlyLongReadsLeaveABusyHome checks that short reads stay at a home with a deep queue, up to
 // a limit, while long reads spread out.
 func TestR31OnlyLongReadsLeaveABusyHome(t *testing.T) {
+	t.Parallel()
 	r := newRouted(t)
 	r.links[0].reads.inFlight.Store(2)
 	r.want(wire.LongRead, 1, "behind two reads")
@@ -111,6 +114,7 @@ func TestR31OnlyLongReadsLeaveABusyHome(t *testing.T) {
 // TestR31SilenceCountsOnlyWhileReadsWait checks that neither an idle home nor a single step of the
 // watch makes the home seem slow.
 func TestR31SilenceCountsOnlyWhileReadsWait(t *testing.T) {
+	t.Parallel()
 	r := newRouted(t)
 	home := &r.links[0].reads
 	home.lastProgress.Store(-int64(time.Hour))
@@ -124,6 +128,7 @@ func TestR31SilenceCountsOnlyWhileReadsWait(t *testing.T) {
 
 // TestR31ReadsReturnAfterAStall checks that a few fast replies outweigh a long stall.
 func TestR31ReadsReturnAfterAStall(t *testing.T) {
+	t.Parallel()
 	r := newRouted(t)
 	home := &r.links[0].reads
 	for range 32 {
@@ -137,6 +142,7 @@ func TestR31ReadsReturnAfterAStall(t *testing.T) {
 }
 
 func TestR31OrderOfMembers(t *testing.T) {
+	t.Parallel()
 	six := []quorum.Member{0, 1, 2, 3, 4, 5}
 	for _, c := range []struct {
 		name      string
@@ -183,6 +189,7 @@ func (g *gateway) assumeLatency(d time.Duration) []*link {
 // TestR31ShortReadsStayInTheGatewaysZone sends 32 short reads at a time to equally fast copies. One
 // copy in the gateway's zone must serve them all, and another zone only once both copies are down.
 func TestR31ShortReadsStayInTheGatewaysZone(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	s.meta.zones, s.zone = 3, "y" // nodes 1 and 4
 	g := s.open()
@@ -220,6 +227,7 @@ func TestR31ShortReadsStayInTheGatewaysZone(t *testing.T) {
 // TestR31SilentHomeIsLeft checks that one unanswered read is enough to steer later reads away from
 // the home, without any hedge.
 func TestR31SilentHomeIsLeft(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill('a', block.Size)
@@ -246,6 +254,7 @@ func TestR31SilentHomeIsLeft(t *testing.T) {
 // TestR31HedgedReadsAreMeasured checks that a reply counts toward its daemon's latency even if a
 // hedge was faster.
 func TestR31HedgedReadsAreMeasured(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill('a', block.Size)

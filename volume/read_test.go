@@ -50,6 +50,7 @@ func (n *node) flipBit(p []byte) {
 // TestB3DamagedCopiesAreHiddenAndRepaired checks that the client reads good data with five of six
 // copies corrupt, and that the corrupt copies are repaired.
 func TestB3DamagedCopiesAreHiddenAndRepaired(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	const n = 100 * block.Size // more than fits in one READ or one MEND
@@ -81,6 +82,7 @@ func TestB3DamagedCopiesAreHiddenAndRepaired(t *testing.T) {
 // TestB3CorruptionInTransitIsRetried checks that data corrupted between segment and gateway does
 // not reach the client.
 func TestB3CorruptionInTransitIsRetried(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill(0xee, 8*block.Size)
@@ -126,6 +128,7 @@ func (a pieceResult) wantGood(t *testing.T, o *readOp, p []byte) {
 // TestB3GoodAnswerDuringABadOne checks that a good reply is discarded if it arrives while a corrupt
 // one is being processed, and that its daemon is then asked again.
 func TestB3GoodAnswerDuringABadOne(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill('a', block.Size)
@@ -172,6 +175,7 @@ func TestB3GoodAnswerDuringABadOne(t *testing.T) {
 // TestB3SkippedReplyRetriesTheRead covers a race: the bad reply releases the claim after a good
 // reply failed to get it, but before skipped is called. skipped must then ask its daemon again.
 func TestB3SkippedReplyRetriesTheRead(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill('a', block.Size)
@@ -195,6 +199,7 @@ func TestB3SkippedReplyRetriesTheRead(t *testing.T) {
 // TestB3ChecksumsCoverTheClientsBytes checks that segments receive the checksums of the client's
 // data, so that they can reject data corrupted in transit.
 func TestB3ChecksumsCoverTheClientsBytes(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := append(fill('a', block.Size), fill('b', block.Size)...)
@@ -217,6 +222,7 @@ func TestB3ChecksumsCoverTheClientsBytes(t *testing.T) {
 // hedged, as long as there is budget. Without budget the read waits longer, but is still sent to
 // another copy.
 func TestR15LateReadIsHedged(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill('a', block.Size)
@@ -246,6 +252,7 @@ func TestR15LateReadIsHedged(t *testing.T) {
 // TestR15SlowReadsAreNotMultiplied covers a daemon that replies late because it is overloaded.
 // Without budget the read is never hedged, however long it takes.
 func TestR15SlowReadsAreNotMultiplied(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill('a', block.Size)
@@ -287,6 +294,7 @@ func TestR15SlowReadsAreNotMultiplied(t *testing.T) {
 // TestR15StarvedGatewayBlamesNoDaemon gives a gateway no CPU for ten seconds. The lack of replies
 // in that time says nothing about the daemons, so it must not trigger a hedge.
 func TestR15StarvedGatewayBlamesNoDaemon(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	mood := newPausableClock()
 	g := s.openOn(mood)
@@ -311,6 +319,7 @@ func TestR15StarvedGatewayBlamesNoDaemon(t *testing.T) {
 
 // TestR15HedgedReadsAreBounded checks that hedged reads are limited to 5% plus the saved-up burst.
 func TestR15HedgedReadsAreBounded(t *testing.T) {
+	t.Parallel()
 	var h hedgeBudget
 	h.tokens.Store(0)
 	if h.take() {
@@ -339,6 +348,7 @@ func TestR15HedgedReadsAreBounded(t *testing.T) {
 // TestR15HedgeDelayFollowsLatency checks that a read is late if it takes longer than nearly all
 // reads from that daemon, and at least a millisecond.
 func TestR15HedgeDelayFollowsLatency(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -365,6 +375,7 @@ func TestR15HedgeDelayFollowsLatency(t *testing.T) {
 // TestR11FastestCompleteCopyIsAsked checks that a read goes to the daemon with the lowest expected
 // latency among those that have reached the read point.
 func TestR11FastestCompleteCopyIsAsked(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -392,6 +403,7 @@ func TestR11FastestCompleteCopyIsAsked(t *testing.T) {
 // TestLongReadsAreSplit checks that a long read is split into pieces, which may go to
 // different daemons, and is reassembled for the client.
 func TestLongReadsAreSplit(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	const size = 1 * block.MiB
@@ -421,6 +433,7 @@ func TestLongReadsAreSplit(t *testing.T) {
 // TestR12UncommittedWritesAreNotRead checks that a write is invisible while three of six have it,
 // and visible once it is acknowledged.
 func TestR12UncommittedWritesAreNotRead(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -446,6 +459,7 @@ func TestR12UncommittedWritesAreNotRead(t *testing.T) {
 // TestR13FloorFollowsTheReads checks that the segments' floor advances, so that they can drop old
 // versions, but never passes a read in progress.
 func TestR13FloorFollowsTheReads(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', block.Size))
@@ -506,6 +520,7 @@ func (g *gateway) prefer(k int) *readConn {
 // TestPreferredCopyServesAllReads checks prefer against each way in which another copy could get a
 // read: hedging, rotation and measured latency.
 func TestPreferredCopyServesAllReads(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	p := fill('a', block.Size)

@@ -20,6 +20,7 @@ func (m *fakeMetadata) zoneOf(k int) block.Zone {
 // zeroes, in place of the latest write. Clients must get the other nodes' data, and the node must
 // be reported to the metadata service.
 func TestE10NoSingleCopyIsTrusted(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		zones  int
 		zeroes bool
@@ -68,6 +69,7 @@ func TestE10NoSingleCopyIsTrusted(t *testing.T) {
 // TestE10RepliesAreCompared checks that replies differ if only one of them has data for a block, or
 // if their cipher metadata differs.
 func TestE10RepliesAreCompared(t *testing.T) {
+	t.Parallel()
 	metas := func(n ...byte) (all []block.CipherMeta) {
 		for _, x := range n {
 			all = append(all, block.CipherMeta{x})

@@ -58,6 +58,7 @@ func (s *system) awaitOnlyKey() (key block.KeyNumber) {
 // Zeroes are not rewritten, and neither are blocks that already use the newest key. A gateway that
 // resumes from recorded progress still finds all old data, even if that progress is wrong.
 func TestE8OldDataIsReencrypted(t *testing.T) {
+	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		s := newEncrypted(t)
 		g := s.open()
@@ -106,6 +107,7 @@ func TestE8OldDataIsReencrypted(t *testing.T) {
 // TestE8DelayedWriteGetsTheNewestKey covers a change that is encrypted before a key rotation, but
 // issued after the old data has been re-encrypted.
 func TestE8DelayedWriteGetsTheNewestKey(t *testing.T) {
+	t.Parallel()
 	s := newEncrypted(t)
 	g := s.open()
 	text := fill('a', 3*block.Size)

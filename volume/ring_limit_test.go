@@ -37,6 +37,7 @@ func laggingGroup(t *testing.T, v *Volume, fake *clock.Fake, n int, buf *slab.Bu
 // While a daemon is down, every group that is written keeps records for it. All groups together
 // keep at most maxRingBytes (R5, B6). Groups with an empty ring are skipped.
 func TestB6AllRingsTogetherAreBounded(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	v := scriptedVolume(t, fake, time.Hour)
 	buf := slab.Get(int(block.MaxRecordBytes))
@@ -81,6 +82,7 @@ func TestB6AllRingsTogetherAreBounded(t *testing.T) {
 
 // The volumes of a gateway share maxPoolRingBytes. One that holds little does not reduce the others' part.
 func TestB6RingsOfAllVolumesAreBounded(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	buf := slab.Get(int(block.MaxRecordBytes))
 	defer buf.Release()

@@ -76,6 +76,7 @@ func openWatched(t *testing.T) (*gateway, *manualDeadlines, *link) {
 }
 
 func TestL1BurstWaitsInTheRings(t *testing.T) {
+	t.Parallel()
 	g, _, l := openWatched(t)
 	const groups = 4
 	for i := range block.PGIndex(groups) {
@@ -111,6 +112,7 @@ func TestL1BurstWaitsInTheRings(t *testing.T) {
 }
 
 func TestL1WaitingGroupsSurviveAReconnect(t *testing.T) {
+	t.Parallel()
 	g, _, l := openWatched(t)
 	for _, k := range all[:2] {
 		g.s.nodes[k].kill()
@@ -134,6 +136,7 @@ func TestL1WaitingGroupsSurviveAReconnect(t *testing.T) {
 // An unresponsive node is reported even if the leader has not asked about it and no client is
 // active.
 func TestL5L6UnresponsiveNodeIsReported(t *testing.T) {
+	t.Parallel()
 	g, c, l := openWatched(t)
 	missing := func() uint32 { lack, _ := g.v.groups.get(0).incompleteCopies(); return lack.Copies }
 	if r := g.pool.reachability(); missing() != 0 || len(r.Missed) != 0 {
@@ -154,6 +157,7 @@ func TestL5L6UnresponsiveNodeIsReported(t *testing.T) {
 }
 
 func TestL6NodeThatCannotBeDialedIsReported(t *testing.T) {
+	t.Parallel()
 	g, _, l := openWatched(t)
 	g.s.nodes[5].kill()
 	eventually(t, "node 5 to be missed", func() bool { return slices.Equal(g.pool.reachability().Missed, []block.NodeID{l.node}) })
@@ -162,6 +166,7 @@ func TestL6NodeThatCannotBeDialedIsReported(t *testing.T) {
 }
 
 func TestL4StalledConnectionsAreReplaced(t *testing.T) {
+	t.Parallel()
 	g, c, l := openWatched(t)
 	records, reads := l.out.Load(), l.reads.out.Load()
 	g.s.nodes[5].relay.hang.Store(true)
@@ -174,6 +179,7 @@ func TestL4StalledConnectionsAreReplaced(t *testing.T) {
 }
 
 func TestL4ReadConnectionHasItsOwnDeadline(t *testing.T) {
+	t.Parallel()
 	g, c, l := openWatched(t)
 	for _, k := range all[:5] { // so that the read must go to node 5
 		g.s.nodes[k].kill()
@@ -199,6 +205,7 @@ func TestL4ReadConnectionHasItsOwnDeadline(t *testing.T) {
 }
 
 func TestL4GatewayFollowsANewAddress(t *testing.T) {
+	t.Parallel()
 	g, c, l := openWatched(t)
 	n := g.s.nodes[5]
 	old := n.relay
@@ -213,6 +220,7 @@ func TestL4GatewayFollowsANewAddress(t *testing.T) {
 
 // A daemon that waits for its disk answers probes, and keeps its connection for 30 s.
 func TestL4SlowFlushCausesNoReconnect(t *testing.T) {
+	t.Parallel()
 	g, c, l := openWatched(t)
 	o := l.out.Load()
 	release := g.s.nodes[5].stallIO(faultfs.Sync)
@@ -235,6 +243,7 @@ func TestL4SlowFlushCausesNoReconnect(t *testing.T) {
 // A daemon that waits for its disk stops reading. TCP then backs off as it does when packets
 // are lost, but that is no reason to reconnect.
 func TestL4ClosedWindowIsNoPacketLoss(t *testing.T) {
+	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0") // it never reads
 	testutil.Must(t, err)
 	defer ln.Close()
@@ -265,6 +274,7 @@ func TestL4ClosedWindowIsNoPacketLoss(t *testing.T) {
 
 // Tests that count the timers of a fake clock rely on this.
 func TestUnusedPoolStartsNoTimers(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Time{})
 	p := NewPool(PoolConfig{Clock: fake})
 	defer p.Close()
@@ -279,6 +289,7 @@ func TestUnusedPoolStartsNoTimers(t *testing.T) {
 // TestH7OnlyNoResponseDropsAConnection checks that only a lack of response makes a daemon lose its
 // connection, and not a refusal or a local error in the gateway.
 func TestH7OnlyNoResponseDropsAConnection(t *testing.T) {
+	t.Parallel()
 	for cause, want := range map[error]bool{
 		os.ErrDeadlineExceeded: true, syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true,
 		syscall.ECONNREFUSED: false, syscall.ECONNRESET: false, syscall.EMFILE: false,
@@ -295,6 +306,7 @@ func TestH7OnlyNoResponseDropsAConnection(t *testing.T) {
 // TestUnusedLinksAreNotDialed checks that an unused link is not redialed, because its node may have
 // been removed. It is dialed without delay once a group needs it.
 func TestUnusedLinksAreNotDialed(t *testing.T) {
+	t.Parallel()
 	fake, calls := clock.NewFake(time.Time{}), make(chan struct{})
 	p := &Pool{cfg: PoolConfig{Clock: fake, Logger: slog.New(slog.DiscardHandler),
 		Resolve: func(context.Context, block.NodeID) (string, error) { return "", nil }}}
@@ -342,6 +354,7 @@ func TestUnusedLinksAreNotDialed(t *testing.T) {
 
 // A sleeper sees all work, including work that is created while it is going to sleep.
 func TestIdleWaitMissesNoWakeup(t *testing.T) {
+	t.Parallel()
 	d := newIdleWait()
 	var made atomic.Int64
 	const all = 20000
@@ -364,6 +377,7 @@ func TestIdleWaitMissesNoWakeup(t *testing.T) {
 
 // An idle volume causes no polling of reads or groups, and works as before when it is used again.
 func TestIdleGatewaySleeps(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill(1, 4*block.Size))

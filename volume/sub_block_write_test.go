@@ -12,6 +12,7 @@ import (
 // TestB1UnalignedWriteKeepsOtherBytes checks that writing or zeroing parts of blocks changes only
 // those bytes, and that a trim deallocates only whole blocks.
 func TestB1UnalignedWriteKeepsOtherBytes(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	model := fill('a', 64<<10)
@@ -50,6 +51,7 @@ func TestB1UnalignedWriteKeepsOtherBytes(t *testing.T) {
 // TestB1EditsOfOneBlockAreNotLost checks that no update is lost when many clients change parts of
 // one block concurrently.
 func TestB1EditsOfOneBlockAreNotLost(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('.', block.Size))
@@ -80,6 +82,7 @@ func TestB1EditsOfOneBlockAreNotLost(t *testing.T) {
 // TestB1EditSeesTheNewestIssuedImage checks that an edit that follows a write in flight modifies
 // that write's data, not the data on disk (trap T23). A write that follows the edit overwrites it.
 func TestB1EditSeesTheNewestIssuedImage(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', 4*block.Size))
@@ -119,6 +122,7 @@ func TestB1EditSeesTheNewestIssuedImage(t *testing.T) {
 // TestB2OneClientsOrderIsKept checks that one client's pipelined writes, zeroes and trims take
 // effect in order wherever they overlap, whether or not they are aligned.
 func TestB2OneClientsOrderIsKept(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	const span = 24 * block.Size
@@ -167,6 +171,7 @@ func TestB2OneClientsOrderIsKept(t *testing.T) {
 // TestB2OverlappingWritesConverge has clients race for the same blocks. All six copies
 // must end with the same winner for each block, and reads must return it.
 func TestB2OverlappingWritesConverge(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	var wg sync.WaitGroup
@@ -202,6 +207,7 @@ func TestB2OverlappingWritesConverge(t *testing.T) {
 // TestB2RecordsAreBounded checks that a long write is split at group boundaries and into records of
 // at most 256 KiB, and no further.
 func TestB2RecordsAreBounded(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	off := block.Offset(testPG) - 300<<10

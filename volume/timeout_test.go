@@ -147,6 +147,7 @@ func (s *scripted) put(at block.Index) *outcome {
 // it may still commit (B7). Further writes fail immediately until a quorum has acknowledged it, so
 // that memory stays bounded (R10).
 func TestB5WritesFailFastAfterATimeout(t *testing.T) {
+	t.Parallel()
 	s := newScripted(t)
 	first := s.write(1)
 	for i := range quorum.Member(3) {
@@ -188,6 +189,7 @@ func TestB5WritesFailFastAfterATimeout(t *testing.T) {
 // TestB5EditTimesOutLikeAWrite checks that a partial-block write that waits for earlier
 // records times out like any other write, and so do the changes behind it.
 func TestB5EditTimesOutLikeAWrite(t *testing.T) {
+	t.Parallel()
 	s := newScripted(t)
 	before := s.write(1)
 	edit, behind, elsewhere := s.put(1), s.write(1), s.put(7)
@@ -215,6 +217,7 @@ func (healthyLinks) Stalled(quorum.Member) bool         { return false }
 // While an edit reads its block, the group may have no uncommitted record. The writes behind the
 // edit must not fail at that point because of the time that they spent behind a backlog.
 func TestL2WritesBehindAnEditSurviveABacklog(t *testing.T) {
+	t.Parallel()
 	fake := clock.NewFake(time.Unix(1000, 0))
 	s := scriptedOver(t, scriptedVolume(t, fake, testIOTimeout), fake, healthyLinks{})
 	var backlog []block.LSN
@@ -246,6 +249,7 @@ func TestL2WritesBehindAnEditSurviveABacklog(t *testing.T) {
 
 // An edit's read gets a full I/O timeout after a backlog, but not after a wait without commits.
 func TestL2ReadOfAnEditSurvivesABacklog(t *testing.T) {
+	t.Parallel()
 	for _, backlog := range []bool{true, false} {
 		fake := clock.NewFake(time.Unix(1000, 0))
 		s := scriptedOver(t, scriptedVolume(t, fake, testIOTimeout), fake, healthyLinks{})
@@ -272,6 +276,7 @@ func TestL2ReadOfAnEditSurvivesABacklog(t *testing.T) {
 // TestB5PauseRestartsTheTimeout pauses a gateway for longer than the I/O timeout. The waiting
 // requests then get the full I/O timeout again.
 func TestB5PauseRestartsTheTimeout(t *testing.T) {
+	t.Parallel()
 	s := newScripted(t)
 	renewal := func(within time.Duration) { s.v.pauses.expect(s.v.now(), s.v.now()+within) }
 	write, edit := s.write(1), s.put(7)
@@ -302,6 +307,7 @@ func TestB5PauseRestartsTheTimeout(t *testing.T) {
 // gateway's. None of its requests fail early, even in a group where other requests have just
 // failed. Once all clients have left, the gateway's own timeout applies again.
 func TestB5ClientTimeoutExtendsTheGateways(t *testing.T) {
+	t.Parallel()
 	s := newScripted(t)
 	meet := func(c Client) *AdmittedClient {
 		g, err := s.v.Meet(t.Context(), c)
@@ -351,6 +357,7 @@ func (p outcomePiece) pieceDone(_ *outbox, err error) { p.Done(err) }
 // TestReleasedTagMatchesNoRoute checks that a released tag matches no route, even after its slot
 // is reused.
 func TestReleasedTagMatchesNoRoute(t *testing.T) {
+	t.Parallel()
 	s := newScripted(t)
 	l := s.membership.Load().links[0]
 	a, b := l.attach(s.group, 0), l.attach(s.group, 1)
@@ -399,6 +406,7 @@ func (s *scripted) clear(at block.Index) *outcome {
 // TestB5FullDisksFailWritesWithNoSpace checks that with three of six disks full, even a small write
 // fails immediately with NoSpace. A trim succeeds, and writes resume when there is room.
 func TestB5FullDisksFailWritesWithNoSpace(t *testing.T) {
+	t.Parallel()
 	s := newScripted(t)
 	s.full(true, 3, 4, 5)
 	for range 3 {
@@ -426,6 +434,7 @@ func TestB5FullDisksFailWritesWithNoSpace(t *testing.T) {
 // TestB5TimeoutOnFullDisksIsNoSpace checks that a write waits, and then fails with NoSpace, if full
 // disks and unreachable ones together prevent a quorum.
 func TestB5TimeoutOnFullDisksIsNoSpace(t *testing.T) {
+	t.Parallel()
 	s := newScripted(t)
 	s.input(pg.Input{Kind: pg.Down, Member: 0})
 	s.input(pg.Input{Kind: pg.Down, Member: 1})

@@ -58,6 +58,7 @@ func (s *system) wantIdenticalCopies(want []byte) {
 // TestVolumeOverTLS checks that a volume works over TLS while daemons die, links break and
 // gateways take over from each other.
 func TestVolumeOverTLS(t *testing.T) {
+	t.Parallel()
 	s := tlsSystem(t, fill('S', 64))
 	g := s.open()
 	want := fill('S', int(block.MiB))
@@ -139,6 +140,7 @@ func tlsStream(t *testing.T) (s stream, daemon *tlsconn.Conn) {
 // TestCoalescedRepliesOverTLS checks that all replies that arrive together are processed, although
 // the socket becomes readable only once.
 func TestCoalescedRepliesOverTLS(t *testing.T) {
+	t.Parallel()
 	s, daemon := tlsStream(t)
 	refuse := wire.Refuse{Kind: block.Unavailable, Message: strings.Repeat("unrouted", 100)}
 	var frames []byte
@@ -156,6 +158,7 @@ func TestCoalescedRepliesOverTLS(t *testing.T) {
 // TestBadTLSRecordAfterGoodOnes checks that a TLS record that fails to decrypt ends the connection,
 // even if it arrives together with good records and nothing follows it.
 func TestBadTLSRecordAfterGoodOnes(t *testing.T) {
+	t.Parallel()
 	s, daemon := tlsStream(t)
 	refuse := wire.Refuse{Kind: block.Unavailable, Message: "unrouted"}
 	var sealed []byte
@@ -178,6 +181,7 @@ func TestBadTLSRecordAfterGoodOnes(t *testing.T) {
 // TestC8AdjacentTLSModesInteroperate checks that daemons and gateways in adjacent TLS modes (off,
 // accept, on, require) work together, as they must while a cluster switches to or from TLS.
 func TestC8AdjacentTLSModesInteroperate(t *testing.T) {
+	t.Parallel()
 	for _, pair := range [][2]certs.Mode{{0, certs.Accept}, {certs.Accept, certs.On}, {certs.On, certs.Require}} {
 		ca := certstest.NewCA(t, "ca")
 		of := func(name certs.Name, m certs.Mode) *certs.Peers {

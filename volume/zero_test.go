@@ -10,6 +10,7 @@ import (
 // TestB4NeverWrittenCostsNothing checks that reads, trims and zeroes of unplaced groups place no
 // group, and that the map is one hole.
 func TestB4NeverWrittenCostsNothing(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.wantBytes(12345, fill(0, 3*int(testPG)))
@@ -33,6 +34,7 @@ func TestB4NeverWrittenCostsNothing(t *testing.T) {
 // TestB4ZeroesAreRecordsWithoutPayload checks that an all-zero payload becomes a ZERO record, and
 // that a TRIM or ZERO of any length is one record per existing group.
 func TestB4ZeroesAreRecordsWithoutPayload(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', 512<<10))
@@ -63,6 +65,7 @@ func TestB4ZeroesAreRecordsWithoutPayload(t *testing.T) {
 
 // TestB4MapReportsAllocation checks that the map distinguishes data, allocated zeroes and holes.
 func TestB4MapReportsAllocation(t *testing.T) {
+	t.Parallel()
 	s := newSystem(t)
 	g := s.open()
 	g.write(0, fill('a', 2*block.Size))

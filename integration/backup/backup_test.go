@@ -126,6 +126,7 @@ func (s *fixture) snapshot(name string) {
 // TestK1EverySecondIsRestorable checks the backup at random points in time, at snapshots, and after the whole
 // cluster is lost.
 func TestK1EverySecondIsRestorable(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	began := time.Now()
 	s.write(began, 1)
@@ -366,6 +367,7 @@ func (s *fixture) forget(part string) {
 // gateway dies and the clone is itself cloned. The clone's own backup must have its contents from
 // before it was complete.
 func TestK15CloneIsUsableAtOnce(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	s.run("cluster", "set", "backup="+s.store.address(), "backup-every=1s")
 	s.some(s.w, 800)

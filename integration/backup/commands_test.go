@@ -99,6 +99,7 @@ func (s *dirFixture) stopped(f func(dataDir string) error) {
 
 // TestK30ClaimAfterADrill runs a copy of the cluster's directories against the real store.
 func TestK30ClaimAfterADrill(t *testing.T) {
+	t.Parallel()
 	s := newDirFixture(t)
 	s.scribble(0).Close()
 	s.run("snapshot", "create", "v@before")
@@ -131,6 +132,7 @@ func TestK30ClaimAfterADrill(t *testing.T) {
 
 // TestK39FlushResets resets the backup of a detached volume, and then of an attached one.
 func TestK39FlushResets(t *testing.T) {
+	t.Parallel()
 	s := newDirFixture(t)
 	s.scribble(0).Close()
 	s.run("snapshot", "create", "v@before")
@@ -155,6 +157,7 @@ func TestK39FlushResets(t *testing.T) {
 
 // TestK33LastWritesAreUploadedAfterACrash kills the gateway before it has stored a write.
 func TestK33LastWritesAreUploadedAfterACrash(t *testing.T) {
+	t.Parallel()
 	s := newDirFixture(t)
 	s.run("cluster", "set", "backup-every=1h")
 	conn := s.scribble(0)

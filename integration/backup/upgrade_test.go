@@ -193,6 +193,7 @@ func (u *upgrade) uploaded(name string) (written, unchanged block.Count) {
 // TestK33UpgradeAdoptsTheStore upgrades every daemon under load, and then raises the cluster
 // version.
 func TestK33UpgradeAdoptsTheStore(t *testing.T) {
+	t.Parallel()
 	u := newUpgrade(t)
 	u.mark("released")
 	u.underLoad(func() { u.restart(slices.Concat(u.c.Metadata, u.c.Segments, u.c.Gateways[1:])...) })
@@ -211,6 +212,7 @@ func TestK33UpgradeAdoptsTheStore(t *testing.T) {
 
 // TestK31OldGatewayAtTheBackupLevel moves a volume between a released gateway and a new one.
 func TestK31OldGatewayAtTheBackupLevel(t *testing.T) {
+	t.Parallel()
 	u := newUpgrade(t)
 	u.underLoad(func() {
 		u.restart(slices.Concat(u.c.Metadata, u.c.Segments, u.c.Gateways[1:])...)

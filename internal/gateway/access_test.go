@@ -10,6 +10,8 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -76,6 +78,7 @@ var accessModes = []struct {
 
 // TestL15AccessTable tries every principal, list form and TLS mode on a real gateway.
 func TestL15AccessTable(t *testing.T) {
+	t.Parallel()
 	m := gatewaytest.StartMetadata(t)
 	for i, list := range accessLists {
 		gatewaytest.CreateVolume(t, m, string(rune('a'+i)), list)
@@ -116,6 +119,7 @@ func TestL15AccessTable(t *testing.T) {
 }
 
 func TestL16StatusWarnsUntilTheOperatorChooses(t *testing.T) {
+	t.Parallel()
 	m := gatewaytest.StartMetadata(t)
 	_, dir := certstest.NewCA(t, "ca").Gateway()
 	for _, mode := range accessModes {
@@ -132,6 +136,7 @@ func TestL16StatusWarnsUntilTheOperatorChooses(t *testing.T) {
 }
 
 func TestL16StatusNamesPlainAndExpiringClients(t *testing.T) {
+	t.Parallel()
 	m, ca := gatewaytest.StartMetadata(t), certstest.NewCA(t, "ca")
 	_, dir := ca.Gateway()
 	gatewaytest.CreateVolume(t, m, "v", "*")
@@ -214,8 +219,10 @@ func testConfig(t *testing.T, m *metadata.Client, flags string) Config {
 	testutil.Must(t, set.Parse(strings.Fields(flags)))
 	clientTLS, err := options.Load()
 	testutil.Must(t, err)
-	t.Chdir(t.TempDir()) // keeps the socket path short
-	return Config{Metadata: m, Logger: slog.New(slog.DiscardHandler), Listen: "127.0.0.1:0", Socket: "s", Takeover: true, TLS: clientTLS}
+	dir, err := os.MkdirTemp("", "gateway") //nolint:usetesting // t.TempDir can be too long for a socket's path
+	testutil.Must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return Config{Metadata: m, Logger: slog.New(slog.DiscardHandler), Listen: "127.0.0.1:0", Socket: filepath.Join(dir, "s"), Takeover: true, TLS: clientTLS}
 }
 
 // clientConfig returns the TLS configuration for a row of accessTable, or nil.

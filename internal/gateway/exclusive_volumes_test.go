@@ -14,6 +14,7 @@ import (
 )
 
 func TestU2OnlyOneNewAttachmentTakesTheHold(t *testing.T) {
+	t.Parallel()
 	m := gatewaytest.StartMetadata(t)
 	gatewaytest.CreateVolume(t, m, "v", "*")
 	_, err := m.SetExclusive(t.Context(), "v", true)
@@ -50,6 +51,7 @@ func TestU2OnlyOneNewAttachmentTakesTheHold(t *testing.T) {
 
 // A clone is refused only after it was given an attachment, which must not count as its machine's newest.
 func TestU2RefusedCloneDoesNotKeepTheHold(t *testing.T) {
+	t.Parallel()
 	m := gatewaytest.StartMetadata(t)
 	gatewaytest.CreateVolume(t, m, "v", "*")
 	_, err := m.SetExclusive(t.Context(), "v", true)

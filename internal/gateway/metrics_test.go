@@ -27,6 +27,7 @@ func TestCountingAllocatesNothing(t *testing.T) {
 // TestCountingUnknownOperations checks that an operation newer than these metrics is counted as
 // unknown.
 func TestCountingUnknownOperations(t *testing.T) {
+	t.Parallel()
 	r := prometheus.NewRegistry()
 	n := newNBDMetrics(metrics.Registry{Registerer: r})
 	n.RequestDone(nbd.OpBlockStatus+1, 0, 0, nbd.EIO, false)

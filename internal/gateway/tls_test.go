@@ -13,6 +13,7 @@ import (
 // TestC4GatewayReportsTheEarlierExpiry checks that a gateway reports whichever certificate expires
 // first: the one for the cluster or the one for clients.
 func TestC4GatewayReportsTheEarlierExpiry(t *testing.T) {
+	t.Parallel()
 	ca, g1 := certstest.NewCA(t, "ours"), certs.Name{Role: certs.Gateway, ID: "g1"}
 	until := func(days int) certstest.Change {
 		return func(c *x509.Certificate) {

@@ -46,6 +46,7 @@ func TestU14StandbyLeavesALiveSocketAlone(t *testing.T) {
 }
 
 func TestU14StandbyRefusesOtherFiles(t *testing.T) {
+	t.Parallel()
 	if _, err := listenStandby(t.TempDir(), slog.New(slog.DiscardHandler), nil); !errors.Is(err, block.Invalid) {
 		t.Errorf("got %v, want Invalid", err)
 	}
