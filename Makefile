@@ -19,10 +19,12 @@ VERSION    ?=
 BUILDFLAGS := -buildvcs=$(if $(shell git rev-parse HEAD 2>/dev/null),true,false) -ldflags '$(if $(VERSION),-X main.version=$(VERSION))'
 
 # Build tags select the tier: none, system (root and other programs), or system and soak (long runs).
-# make lint vets everything, so the tests do not.
-TEST  := $(GO) test -vet=off
-LONG  := $(TEST) -count=1 -v -timeout 0
+# make lint vets everything, so the tests do not. With -count=1, a cached result cannot stand in for a run.
+TEST  := $(GO) test -vet=off -count=1
+LONG  := $(TEST) -v -timeout 0
 QUIET := grep -vE '^(=== |    --- PASS)'
+# Tests use fixed seeds. The targets of make soak explore from a new one, unless SEED repeats a run.
+EXPLORE = $(if $(SEED),,SEXTANT_SEED=$(or $(SEXTANT_SEED),$(shell echo $$((RANDOM << 30 | RANDOM << 15 | RANDOM)))))
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1\t\2/p' Makefile | expand -t 15
@@ -44,22 +46,28 @@ run: ## build, start a development cluster in one process, and print how to atta
 
 # The slowest packages come first, so that all CPUs stay busy to the end.
 test: ## run the tests that need only Go: no root, no other programs
-	$(TEST) -parallel $(PARALLEL) -timeout $(TEST_TIMEOUT) ./volume ./internal/metadata/... ./logstore ./cli ./internal/gateway ./...
+	$(TEST) -p $$(($$(nproc) + 2)) -parallel $(PARALLEL) -timeout $(TEST_TIMEOUT) ./volume ./internal/metadata/... ./logstore ./cli ./internal/gateway ./...
 
-test-system: deps lint ## as root: race detector, real clusters, guests, short torture, mutants; STEPS picks steps of scripts/test-system
-	scripts/test-system $(STEPS)
+test-system: deps ## as root: lint, race detector, real clusters, guests, short torture, some mutants; STEPS picks steps of scripts/test-system
+	scripts/test-system $(or $(STEPS),lint all)
 
-soak: test-soak test-kubernetes crash sim backup-model torture ## as root, for over an hour: test-soak, test-kubernetes, crash, sim, backup-model and torture
+soak: ## as root, for hours, with new seeds: test-soak, test-race, test-kubernetes, mutants, crash, sim, backup-model and torture
+	$(MAKE) --keep-going test-soak test-race test-kubernetes mutants crash sim backup-model torture
 
-test-soak: deps ## run the tests with the build tag soak, except test-kubernetes
+test-soak: deps ## on an idle machine, run every test but test-kubernetes alone, in its long form and with its time limits
 	@scripts/deps bench # PostgreSQL
 	@scripts/store-servers || true # only TestK41RealServers fails without them
-	$(TEST) -tags system,soak -p 1 -count=1 -timeout 60m -skip '^TestKubernetes$$' $$(scripts/tagged soak)
+	$(EXPLORE) $(TEST) -tags system,soak -p 1 -parallel 1 -timeout 3h -skip '^TestKubernetes$$' ./...
+
+test-race: deps ## run the product's tests in full, and the daemons of every command script, under the race detector
+	$(EXPLORE) $(TEST) -race -tags system -parallel $(PARALLEL) -timeout 1h $$($(GO) list ./... | grep -v -e /integration -e /internal/lint)
+	$(GO) build -race -ldflags '-X main.version=v-test' -o bin/sextant-race .
+	SEXTANT_BINARY=$(CURDIR)/bin/sextant-race GORACE=atexit_sleep_ms=50 $(TEST) -tags system -parallel $(PARALLEL) -timeout 1h ./cli -run '^TestScripts$$'
 
 test-package: deps release ## install, upgrade and remove the packages in a minimal Debian; run the image; start the units in a guest
 	@scripts/deps package
 	@VERSION=$(VERSION) scripts/test-package "$$(scripts/tool nfpm)"
-	$(TEST) -tags system,soak ./integration/vm/boot -run TestUnitsServeACluster -count=1 -v -timeout $(TEST_TIMEOUT) | $(QUIET)
+	$(TEST) -tags system,soak ./integration/vm/boot -run TestUnitsServeACluster -v -timeout $(TEST_TIMEOUT) | $(QUIET)
 
 test-kubernetes: deps ## run the chart on Kubernetes with emulated nodes; needs micromamba; ONLY=outside/Growth picks steps
 	$(LONG) -tags system,soak ./integration/kubernetes -run '^TestKubernetes$$/$(ONLY)'
@@ -67,38 +75,37 @@ test-kubernetes: deps ## run the chart on Kubernetes with emulated nodes; needs 
 test-console: build ## check every console page in a real browser; needs chromium, node, npm and qemu-io; SHOTS=DIR saves screenshots
 	@scripts/test-console
 
-lint: ## run gofmt, golangci-lint, go vet, the project's own rules and the API comparison
+lint: ## run gofmt, golangci-lint (with go vet), the project's own rules and the API comparison
 	@files=$$(git ls-files -co --exclude-standard -- '*.go' | xargs -r gofmt -l); [ -z "$$files" ] || { echo "run gofmt -w" $$files; exit 1; }
 	"$$(scripts/tool golangci-lint)" run
-	$(GO) vet -tags system,soak ./...
 	$(TEST) -tags system ./internal/lint
 	$(TEST) ./cli -run '^TestManual'
 
 # The next four targets draw new seeds. A failure prints the command that repeats it.
-crash: ## cut the power to the log store N (100000) times
-	$(LONG) ./logstore -run '^TestCrash(Random|Encrypted|Paged)$$' -crash.n=$(or $(N),100000) | $(QUIET)
+crash: ## cut the power to the log store N (100000) times in each crash test
+	$(EXPLORE) $(LONG) ./logstore -run '^TestCrash(EverySubset|Random|Encrypted|Paged)$$' -crash.n=$(or $(N),100000) | $(QUIET)
 
 SIM_MANY = $(if $(N),-sim.n=$(N),-sim.time=$(or $(TIME),10m)) -sim.cpus=$(or $(CPUS),1)
 SIM_ONE  = -sim.seed=$(SEED) -sim.lines=$(or $(LINES),150)
 sim: ## simulate N seeds or for TIME (10m) on CPUS (1), with REPAIR=hand, steward, both, frozen, chained or all; or replay SEED, showing LINES (150)
-	$(LONG) ./integration/sim -run '^TestProtocol$$' -sim.repair=$(or $(REPAIR),$(if $(SEED),hand,all)) $(if $(SEED),$(SIM_ONE),$(SIM_MANY)) | $(QUIET)
-	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./s3sync/journal ./s3sync/view -run '^TestK' -rapid.checks 20000)
-	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./internal/backup/compactor -run '^TestK36RetentionIsKeptAndBounded$$' -rapid.checks 5000)
-	$(if $(SEED),,$(TEST) -count=1 -timeout 0 ./internal/repair -run '^TestRepairConverges$$' -steward.first=$$(date +%s)000 -steward.worlds=500)
+	$(EXPLORE) $(LONG) ./integration/sim -run '^TestProtocol$$' -sim.repair=$(or $(REPAIR),$(if $(SEED),hand,all)) $(if $(SEED),$(SIM_ONE),$(SIM_MANY)) | $(QUIET)
+	$(if $(SEED),,$(EXPLORE) $(TEST) -timeout 0 ./s3sync/journal ./s3sync/view -run '^TestK' -rapid.checks 20000)
+	$(if $(SEED),,$(EXPLORE) $(TEST) -timeout 0 ./internal/backup/compactor -run '^TestK36RetentionIsKeptAndBounded$$' -rapid.checks 5000)
+	$(if $(SEED),,$(EXPLORE) $(TEST) -timeout 0 ./internal/repair -run '^TestRepairConverges$$' -steward.worlds=500)
 
-MODEL_MANY = -model.first=$$(date +%s)000 -model.time=$(or $(TIME),10m)
+MODEL_MANY = -model.time=$(or $(TIME),10m)
 MODEL_ONE  = -model.first=$(SEED) -model.n=1 -model.trace
 backup-model: ## simulate months of backups for TIME (10m); or replay SEED with its trace
-	$(LONG) ./internal/backup/model -run '^TestRandomWorlds$$' $(if $(SEED),$(MODEL_ONE),$(MODEL_MANY)) | $(QUIET)
+	$(EXPLORE) $(LONG) ./internal/backup/model -run '^TestRandomWorlds$$' $(if $(SEED),$(MODEL_ONE),$(MODEL_MANY)) | $(QUIET)
 
 # A seed's lowest five bits turn on TLS, encrypted volumes, spare nodes, chained writes and a tiny index cache.
 # With OLDER=commit, half of the segment daemons run that release during the random faults.
 HALF = $$(($(or $(MINUTES),30) * 30))s
 torture: deps ## break real clusters for MINUTES (30), half with random faults and half with lasting ones; SEED repeats a plan
-	$(LONG) -tags system ./integration/torture -run '^Test(FrozenPhases|Torture)$$' -torture.time=$(HALF) -frozen.time=$(HALF) -torture.seed=$(or $(SEED),0) -torture.older=$(OLDER)
+	$(EXPLORE) $(LONG) -tags system ./integration/torture -run '^Test(FrozenPhases|Torture)$$' -torture.time=$(HALF) -frozen.time=$(HALF) -torture.seed=$(or $(SEED),0) -torture.older=$(OLDER)
 
-mutants: ## enable each deliberate bug, and require a test to fail; BY=daemons or BY=machines runs one half
-	$(GO) run ./integration/mutants $(if $(BY),-by $(BY))
+mutants: ## enable each deliberate bug, and require a test to fail; ONLY="a b" picks some
+	$(GO) run ./integration/mutants $(ONLY)
 
 fuzz: ## run each fuzz target for FUZZTIME (30s)
 	@scripts/fuzz

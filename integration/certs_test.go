@@ -9,11 +9,13 @@ import (
 
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // TestC8EnableTLSWhileServing migrates a cluster to TLS and back as docs/operating/tls.md describes, one step
 // and one daemon at a time, under load from a client that always has a gateway. No request may fail
-// and no acknowledged write may be lost. The cluster starts on the released build.
+// and no acknowledged write may be lost. The cluster starts on the released build. Only the soak tier
+// migrates back.
 func TestC8EnableTLSWhileServing(t *testing.T) {
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "sextant")
@@ -27,7 +29,8 @@ func TestC8EnableTLSWhileServing(t *testing.T) {
 		t.Fatal(err)
 	}
 	install(t, cluster.Build(t), program)
-	for _, step := range []string{"accept", "on", "require", "on", "accept", ""} {
+	steps := []string{"accept", "on", "require", "on", "accept", ""}
+	for _, step := range testutil.Size(steps[:3], steps) {
 		if err := c.SetTLS(step); err != nil {
 			t.Fatal(err)
 		}

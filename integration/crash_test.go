@@ -14,10 +14,8 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
-
-// rounds is how many times all daemons are killed.
-const rounds = 10
 
 // restartRate is the request rate of a client that runs throughout a rolling restart. A restart is
 // complete only when the daemon has caught up, so every write prolongs it.
@@ -113,6 +111,7 @@ func TestEverythingKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	parts := &sectors{from: block.Offset(100 * block.MiB)}
+	rounds := testutil.Size(3, 10)
 	for round := range rounds {
 		stop := load(t.Context(), tester)
 		stopParts := parts.load(t.Context(), dial(t, c.URI(0, "v")))

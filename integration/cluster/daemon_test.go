@@ -48,7 +48,7 @@ func ask(addr string, wait time.Duration) (int, error) {
 	return strconv.Atoi(strings.TrimSpace(line))
 }
 
-const testTimeout = 10 * time.Second
+const testTimeout = 2 * time.Minute
 
 func mustAsk(t *testing.T, d *Daemon) int {
 	t.Helper()

@@ -2,7 +2,7 @@
 // mutant survives. For each mutant it prints the test that killed it, the seed and the number of
 // the crash or simulator run, and the time taken.
 //
-//	go run ./integration/mutants [-by daemons|machines] [mutant ...]
+//	go run ./integration/mutants [-sample] [mutant ...]
 package main
 
 import (
@@ -25,11 +25,10 @@ import (
 	"github.com/sextantdisk/sextant/internal/mutant"
 )
 
-// roundTimeout is the timeout of one round. A round that exceeds it is inconclusive. It is long because
-// make test-system gives the state machines' mutants only the CPU time that other tests leave.
+// roundTimeout is the timeout of one round. A round that exceeds it is inconclusive.
 const roundTimeout = 10 * time.Minute
 
-var by = flag.String("by", "", "run one half: daemons (mutants that tests of daemons kill; these mostly wait), or machines (the others)")
+var sampleOnly = flag.Bool("sample", false, "run only the fixed sample, and no baselines; make test must have passed")
 
 func main() {
 	flag.Parse()
@@ -47,8 +46,11 @@ func run(only []string) error {
 	defer os.RemoveAll(dir)
 	all := slices.DeleteFunc(trials(), func(t trial) bool {
 		return len(only) > 0 && !slices.Contains(only, string(t.mutant)) ||
-			*by == "daemons" && !t.byDaemons() || *by == "machines" && t.byDaemons()
+			*sampleOnly && !slices.Contains(sample, t.mutant)
 	})
+	if len(all) == 0 {
+		return fmt.Errorf("no mutant matches %q", only)
+	}
 	built, err := build(dir, packages(all))
 	if err != nil {
 		return err
@@ -64,7 +66,9 @@ func run(only []string) error {
 		}
 	}
 	for pkg := range built {
-		add(pkg, func() error { return checkBaseline(built[pkg], pkg) })
+		if !*sampleOnly {
+			add(pkg, func() error { return checkBaseline(built[pkg], pkg) })
+		}
 	}
 	for _, t := range all {
 		add(t.rounds[0].pkg(), func() error {
@@ -89,9 +93,6 @@ func run(only []string) error {
 
 // waitingAtOnce is the number of daemon tests that run in parallel.
 const waitingAtOnce = 6
-
-// byDaemons reports whether the mutant's first round runs daemon tests.
-func (t *trial) byDaemons() bool { return slices.Contains(daemons, t.rounds[0].pkg()) }
 
 // runParallel runs the tasks, at most atOnce at a time.
 func runParallel(tasks []func() error, atOnce int) error {
@@ -129,7 +130,7 @@ func packages(all []trial) (pkgs []string) {
 // build compiles the packages' tests with mutants built in, and returns the path of each package's
 // binary.
 func build(dir string, pkgs []string) (map[string]string, error) {
-	args := []string{"test", "-c", "-tags", "mutants,system", "-ldflags=-s -w", "-o", dir + "/"}
+	args := []string{"test", "-c", "-vet=off", "-tags", "mutants,system", "-ldflags=-s -w", "-o", dir + "/"}
 	built := map[string]string{}
 	for _, pkg := range pkgs {
 		args = append(args, "./"+pkg)

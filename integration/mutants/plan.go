@@ -235,6 +235,15 @@ var modelCases = map[mutant.Mutant]string{
 	mutant.OneFaultStopsAll:        "one-bad-backup",
 }
 
+// sample lists the mutants that CI runs. They show that the main oracles can still fail, and each
+// dies within seconds.
+var sample = []mutant.Mutant{
+	mutant.NoSync, mutant.NoSyncAtStartup, mutant.FreeBeforeCheckpoint, mutant.EvictBeforeCheckpoint, // the log store
+	mutant.SmallWriteQuorum, mutant.LowestSCL, mutant.AckBeforeSync, mutant.NoReadLease, mutant.NoDeadline, // the simulator
+	mutant.CopyFollowsLoss, mutant.DeleteBeforeCommit, mutant.DigestUnchecked, // the backup model
+	mutant.UnhydratedCounts, mutant.OriginReadWithoutLease, mutant.NonceReused,
+}
+
 // slow lists the mutants that are killed only after a test has waited for half a minute. They start
 // first, and run in parallel with the others.
 var slow = []mutant.Mutant{mutant.ResentEntriesRejected, mutant.LaterTermIgnored, mutant.PriorConnectionKept}

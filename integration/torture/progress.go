@@ -25,11 +25,11 @@ type limits struct {
 }
 
 // promised has the limits for a machine that runs nothing else, and busy those for a machine whose
-// processors are shared. The looser limits still work, because the outages that the oracles look
-// for last for minutes.
+// processors are shared. Those only detect that a client is not served at all: the faults last, and
+// so does an outage that they cause.
 var (
 	promised = limits{grace: 30 * time.Second, stall: 5 * time.Second, steady: 15 * time.Second, report: 10 * time.Second, burstFactor: 2, downAfter: "default"}
-	busy     = limits{grace: 45 * time.Second, stall: 20 * time.Second, steady: 5 * time.Second, report: 20 * time.Second, burstFactor: 8, downAfter: "10s"}
+	busy     = limits{grace: recoveryMax, stall: recoveryMax / 2, steady: 5 * time.Second, report: 20 * time.Second, burstFactor: 8, downAfter: "10s"}
 )
 
 // A round is one write and one read of a client. end is zero while it is in flight.

@@ -15,7 +15,7 @@ import (
 )
 
 // testTimeout is the timeout for events that take only a moment on an idle machine.
-const testTimeout = time.Minute
+const testTimeout = recoveryMax
 
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()

@@ -12,7 +12,7 @@ import (
 
 const (
 	// bootMax is the timeout for a guest to reach its script. That normally takes 5 to 10 s.
-	bootMax = time.Minute
+	bootMax = 2 * time.Minute
 	// bootTries is the maximum number of boot attempts.
 	bootTries = 3
 )

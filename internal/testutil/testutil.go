@@ -37,6 +37,14 @@ func Limit(d time.Duration) time.Duration {
 	return max(d, Patience())
 }
 
+// Size returns long in the soak tier, and otherwise short.
+func Size[T any](short, long T) T {
+	if Soak {
+		return long
+	}
+	return short
+}
+
 // Must fails the test immediately if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()

@@ -24,6 +24,9 @@ import (
 //go:embed guest/library.sh
 var library string
 
+// minGuestTimeout allows for six emulated guests that share one processor.
+const minGuestTimeout = 10 * time.Minute
+
 // silentFor is how long a paused gateway stays paused.
 const silentFor = 45 * time.Second
 
@@ -213,7 +216,7 @@ func (s *fixture) heal(ctx context.Context) error {
 // with a hung disk never exits.
 func (s *fixture) run(t *testing.T, within time.Duration, o vm.Options) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), max(within, minGuestTimeout))
 	defer cancel()
 	o.Script = s.given + library + o.Script
 	o.Programs = s.programs

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 const refusals = 6
 
 // maxRun is the timeout for a guest. A run takes 20 s, or several times that on a busy machine.
-const maxRun = 4 * time.Minute
+const maxRun = 10 * time.Minute
 
 // maxShutdown is how long a guest may take to shut down. It takes 3 s.
 const maxShutdown = 30 * time.Second
