@@ -92,6 +92,7 @@ sim: ## simulate N seeds or for TIME (10m) on CPUS (1), with REPAIR=hand, stewar
 	$(if $(SEED),,$(EXPLORE) $(TEST) -timeout 0 ./s3sync/journal ./s3sync/view -run '^TestK' -rapid.checks 20000)
 	$(if $(SEED),,$(EXPLORE) $(TEST) -timeout 0 ./internal/backup/compactor -run '^TestK36RetentionIsKeptAndBounded$$' -rapid.checks 5000)
 	$(if $(SEED),,$(EXPLORE) $(TEST) -timeout 0 ./internal/repair -run '^TestRepairConverges$$' -steward.worlds=500)
+	$(if $(SEED),,$(EXPLORE) $(TEST) -timeout 0 ./internal/metadata/consensus -run '^TestD8MembersReturnWithStaleState$$' -members.n=100)
 
 MODEL_MANY = -model.time=$(or $(TIME),10m)
 MODEL_ONE  = -model.first=$(SEED) -model.n=1 -model.trace

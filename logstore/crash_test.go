@@ -56,9 +56,9 @@ func TestCrashPaged(t *testing.T) {
 // been -crash.n crashes. Scripts run one at a time, so that every run tries the same crashes.
 func crashScripts(t *testing.T, plan crashPlan) {
 	t.Parallel()
-	sample := int64(1500)
+	failed, sample := seeds.Failed(t)[t.Name()], int64(1500)
 	if raceEnabled { // twelve times slower
-		sample = 100
+		failed, sample = nil, 100
 	}
 	var crashes atomic.Int64
 	plan.total, plan.over = &crashes, func() bool { return false }
@@ -69,7 +69,7 @@ func crashScripts(t *testing.T, plan crashPlan) {
 		run(*crashSeed)
 		return
 	}
-	for _, seed := range seeds.Failed(t)[t.Name()] {
+	for _, seed := range failed {
 		run(seed)
 	}
 	crashes.Store(0)

@@ -110,9 +110,8 @@ func TestStuckClientsBlockOnlyThemselves(t *testing.T) {
 }
 
 // If stuck clients use up the memory that others are waiting for, they are disconnected. Clients
-// that read their replies are not.
+// that read their replies are not. It is not parallel, because a starved client would look stuck.
 func TestManyStuckClientsAreDisconnected(t *testing.T) {
-	t.Parallel()
 	const total = 128 * block.MiB
 	s, b := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.ConnBytes, c.ServerBytes = 64*block.MiB, total })
 	nbd.SetStallTimeForTesting(s.Server, 200*time.Millisecond)

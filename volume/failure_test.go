@@ -306,8 +306,17 @@ func TestR14CloseReportsWhetherLeasesExpired(t *testing.T) {
 	if c := s.meta.closed; len(c) != 1 || c[0].Epoch != 1 || !c[0].ReadLeasesExpired {
 		t.Fatalf("closed with %+v", c)
 	}
-	s.nodes[5].kill()                       // so that not all members can be fenced
-	g = s.openOn(newPausableClock().stop()) // a wait for leases would never end
+	s.nodes[5].kill() // so that not all members can be fenced
+	c := newPausableClock().stop()
+	g = s.openOn(c)
+	x := g.v.groups.get(0)
+	eventually(t, "the fence to give up on that node", func() bool {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		c.stopped.Add(int64(time.Millisecond))
+		return x.mu.machine.Phase() > pg.Fencing
+	})
+	// The clock now stands still, so a wait for leases would never end.
 	g.wantBytes(0, fill('a', block.Size))
 	g.write(0, fill('a', block.Size))
 	g.stop() // an unclean shutdown

@@ -15,12 +15,13 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/seeds"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
 var (
 	membersFirst = flag.Uint64("members.first", 1, "the first seed of TestD8MembersReturnWithStaleState")
-	membersN     = flag.Uint64("members.n", 3, "how many seeds it runs")
+	membersN     = flag.Int("members.n", 3, "how many seeds it runs")
 )
 
 // fault is what happens to a member's directory while the member is down.
@@ -82,7 +83,7 @@ func (c *modelClient) run(ctx context.Context) {
 // The race detector would report the same race as in TestD8ClonedMemberWaits.
 func TestD8MembersReturnWithStaleState(t *testing.T) {
 	t.Parallel()
-	for seed := *membersFirst; seed < *membersFirst+*membersN; seed++ {
+	for _, seed := range seeds.For(t, *membersFirst, *membersN) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			virtual(t, func(t *testing.T) { runModel(t, seed) })
 		})
