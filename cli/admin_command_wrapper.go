@@ -17,6 +17,10 @@ import (
 // adminTimeout bounds one admin command.
 const adminTimeout = 10 * time.Second
 
+// detachedTimeout bounds a request that needs a detached volume. The leader takes up to 11 s to
+// confirm that the volume's gateway is down (L22).
+const detachedTimeout = 2 * adminTimeout
+
 // adminFlags appends the flags that all admin commands share.
 func adminFlags(flags ...cli.Flag) []cli.Flag {
 	return append(append(flags, metadataFlag(), outputFlag()), certsFlags()...)

@@ -153,7 +153,7 @@ func volumeCommand() *cli.Command {
 			{
 				Name: "rename", Usage: "rename a volume", ArgsUsage: "NAME NEW-NAME",
 				Description: describe("The volume must be detached. Its ID does not change.", "sextant volume rename db db-old"),
-				Flags:       adminFlags(), Action: adminAction([]string{"NAME", "NEW-NAME"}, renameVolume),
+				Flags:       adminFlags(), Action: longAdminAction([]string{"NAME", "NEW-NAME"}, renameVolume),
 			},
 			setVolumeCommand(), allowCommand(), disallowCommand(), holdCommand(), releaseCommand(), volumeKeyCommand(),
 			restoreVolumeCommand(), cloneCommand(), rollbackCommand(), deleteVolumeCommand(), undeleteVolumeCommand(),
@@ -241,7 +241,11 @@ func resolveVolume(ctx context.Context, m *metadata.Client, nameOrID string) (vo
 }
 
 func renameVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error {
-	old, err := resolveVolume(ctx, m, c.Args().First())
+	ctx, cancel := context.WithTimeout(ctx, detachedTimeout)
+	defer cancel()
+	lookup, cancelLookup := context.WithTimeout(ctx, adminTimeout)
+	defer cancelLookup()
+	old, err := resolveVolume(lookup, m, c.Args().First())
 	if err != nil {
 		return err
 	}

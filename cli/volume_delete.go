@@ -74,7 +74,7 @@ func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error
 			"use --force, or first run: sextant volume release %[1]s %[2]s", v.Name, holder)
 	}
 	unsaved := admin.PublishBeforeDelete(ctx, m, v)
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, detachedTimeout)
 	defer cancel()
 	var fullNodes string
 	if v.PGs > 0 && !c.Bool("now") {

@@ -40,8 +40,10 @@ type sharedVolume struct {
 	ready chan struct{} // closed when v or err is set
 	v     *Volume
 	err   error
-	users int
-	idle  int // how many times it has become idle
+	// unattended is set, before ready is closed, if it is opened for background work.
+	unattended bool
+	users      int
+	idle       int // how many times it has become idle
 }
 
 // NewManager returns a Manager that opens volumes with cfg. cfg.Takeover stops applying to a volume
@@ -108,6 +110,9 @@ func (m *Manager) acquire(ctx context.Context, id block.VolumeID, name string, c
 			if !mine && errors.Is(s.err, context.Canceled) {
 				continue // the caller that was opening it gave up, but we have not
 			}
+			if !mine && s.unattended {
+				continue // a client may take a volume that background work may not (L22)
+			}
 			return nil, s.err
 		case s.v.ended() != nil: // closed or fenced in the meantime: reopen it
 		case s.v.info.Name == name || mutant.On(mutant.FoundByName):
@@ -169,6 +174,7 @@ func (m *Manager) openVolume(ctx context.Context, s *sharedVolume, configure fun
 	cfg := m.cfg
 	cfg.Client = ""
 	configure(&cfg)
+	s.unattended = cfg.Unattended
 	m.mu.Lock()
 	cfg.Takeover = cfg.Takeover && !m.mu.lost[s.id]
 	m.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
 )
 
 // TestManagerSharesAVolume checks that clients share one open volume. It is closed some time after
@@ -276,4 +277,42 @@ func TestUnattendedOpeningNeverTakesOver(t *testing.T) {
 			t.Errorf("takeovers asked for: %v", s.meta.forced)
 		}
 	})
+}
+
+// refusingTasks is a metadata service that answers background tasks with the errors from refusal.
+type refusingTasks struct {
+	Metadata
+	refusal chan error
+}
+
+func (m refusingTasks) OpenVolume(ctx context.Context, r metadata.OpenRequest) (metadata.Opened, error) {
+	if r.Unattended {
+		return metadata.Opened{}, <-m.refusal
+	}
+	return m.Metadata.OpenVolume(ctx, r)
+}
+
+func TestL22ClientDoesNotShareATasksRefusal(t *testing.T) {
+	s := newSystem(t)
+	pool := s.pool()
+	defer pool.Close()
+	meta := refusingTasks{s.meta, make(chan error)}
+	m := NewManager(Config{Pool: pool, Metadata: meta, Gateway: "g", Hold: s.hold, Logger: silence})
+	defer m.Close()
+	task, client := make(chan error, 1), make(chan error, 1)
+	awaitUsers := func(n int) {
+		eventually(t, "the caller to wait", func() bool {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			return m.mu.open[testVolume] != nil && m.mu.open[testVolume].users == n
+		})
+	}
+	go func() { _, err := m.AcquireUnattended(t.Context(), testVolume, "v"); task <- err }()
+	awaitUsers(1)
+	go func() { _, err := m.Acquire(t.Context(), testVolume, "v"); client <- err }()
+	awaitUsers(2)
+	meta.refusal <- block.Unavailable
+	if task, client := <-task, <-client; !errors.Is(task, block.Unavailable) || client != nil {
+		t.Errorf("the task: %v; the client: %v", task, client)
+	}
 }

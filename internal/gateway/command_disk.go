@@ -44,12 +44,12 @@ func (d Detached) WithDisk(ctx context.Context, v metadata.Volume, description s
 	defer manager.Close()
 	open, err := manager.Acquire(ctx, v.ID, v.Name)
 	if errors.Is(err, block.Held) {
-		return InUseError{block.Errorf(block.Held, "volume %s is in use", v.Name)}
+		return InUseError{block.Errorf(block.Held, "%s", metadata.InUseText(ctx, d.Metadata.Volume, v.Name))}
 	} else if err != nil {
 		return err
 	}
 	defer manager.Release(open)
-	if waiting := open.Others(""); len(waiting) > 0 {
+	if waiting := open.Others(""); len(waiting) > 0 { // leaders before v0.4.0 do not check this
 		return InUseError{block.Errorf(block.Held, "volume %s is in use by %s, whose gateway went down", v.Name, strings.Join(waiting, ", "))}
 	}
 	closed := make(chan struct{})

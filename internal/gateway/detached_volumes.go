@@ -30,7 +30,10 @@ func (d detachedVolumes) Open(ctx context.Context, id block.VolumeID, name strin
 
 // commandVolumes lets a command's backup agent open one volume. It waits briefly for a volume that
 // a gateway is just closing. On release it closes the volume at once, without the usual delay.
-type commandVolumes struct{ detachedVolumes }
+type commandVolumes struct {
+	detachedVolumes
+	meta *metadata.Client
+}
 
 // Open implements agent.Volumes.
 func (d commandVolumes) Open(ctx context.Context, id block.VolumeID, name string) (epoch block.VolumeEpoch, _ func(), err error) {
@@ -38,6 +41,9 @@ func (d commandVolumes) Open(ctx context.Context, id block.VolumeID, name string
 	err = RetryWhileAttached(ctx, func() (err error) { epoch, release, err = d.detachedVolumes.Open(ctx, id, name); return err })
 	if errors.Is(err, block.Held) {
 		err = block.Errorf(block.Held, "volume %s is in use: its gateway backs up writes within seconds, and 'sextant status' reports any delay", name)
+		if v, failed := d.meta.Volume(ctx, id.String()); failed == nil && v.State != metadata.Closed && !v.Leased {
+			err = block.Errorf(block.Held, "%s: restore the network between them, or stop that gateway", metadata.InUseText(ctx, d.meta.Volume, name))
+		}
 	}
 	return epoch, func() { release(); d.manager.Close() }, err
 }
@@ -72,7 +78,7 @@ func (d Detached) volumeConfig(ctx context.Context, description string) (volume.
 		return volume.Config{}, block.ClusterID{}, err
 	}
 	cfg := newVolumeConfig(d.Metadata, volume.PoolConfig{Cluster: info.Cluster}, newGatewayID(d.Metadata.Peers(), ""), description, slog.New(slog.DiscardHandler))
-	cfg.Keys, cfg.Unattended = d.Keys, true
+	cfg.Keys, cfg.Command, cfg.Unattended = d.Keys, true, true
 	return cfg, info.Cluster, nil
 }
 
@@ -86,7 +92,7 @@ func (d Detached) WithAgent(ctx context.Context, f func(*agent.Agent, agent.Volu
 	defer cfg.Pool.Close()
 	a := addAgent(&cfg, d.Metadata, agent.Config{Cluster: cluster, OpenStore: d.OpenStore})
 	manager := volume.NewManager(cfg)
-	err = f(a, commandVolumes{detachedVolumes{manager}})
+	err = f(a, commandVolumes{detachedVolumes{manager}, d.Metadata})
 	manager.Close()
 	closing, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -291,22 +291,25 @@ const predecessorDelay = 10 * time.Second
 // same description as this one. Otherwise status would warn indefinitely that clients may be
 // waiting for them.
 func closePredecessorVolumes(ctx context.Context, m *metadata.Client, manager *volume.Manager, description string, log *slog.Logger) {
-	if !clock.Sleep(ctx, clock.Real(), predecessorDelay) {
-		return
-	}
-	all, err := m.Volumes(ctx)
-	if err != nil {
-		log.Debug("cannot look for volumes that the previous gateway left open", "err", err)
-		return
-	}
-	for _, v := range all {
-		if v.State == metadata.Closed || v.Leased || v.Deleting || v.Description != description {
-			continue
+	for again := true; again && clock.Sleep(ctx, clock.Real(), predecessorDelay); {
+		all, err := m.Volumes(ctx)
+		if err != nil {
+			log.Debug("cannot look for volumes that the previous gateway left open", "err", err)
+			return
 		}
-		if open, err := manager.AcquireUnattended(ctx, v.ID, v.Name); err == nil {
-			manager.Release(open)
-		} else if ctx.Err() == nil {
-			log.Warn("cannot close a volume that the previous gateway left open; status will report it until a client opens it", "volume", v.Name, "err", err)
+		again = false
+		for _, v := range all {
+			if v.State == metadata.Closed || v.Leased || v.Deleting || v.Description != description {
+				continue
+			}
+			switch open, err := manager.AcquireUnattended(ctx, v.ID, v.Name); {
+			case err == nil:
+				manager.Release(open)
+			case errors.Is(err, block.Unavailable): // a new leader cannot tell yet that it is detached (L22)
+				again = true
+			case ctx.Err() == nil:
+				log.Warn("cannot close a volume that the previous gateway left open; status will report it until a client opens it", "volume", v.Name, "err", err)
+			}
 		}
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
-// Opening a volume fences its gateway. This file decides when a repair worker may do so.
+// Opening a volume fences its gateway. This file decides when a repair worker, a command or a
+// background task may do so.
 
 const (
 	// GoneFor is how long a gateway must fail to renew its lease before a repair worker may take
@@ -16,6 +17,10 @@ const (
 	GoneFor = time.Minute
 	// HeardFor is how long a gateway counts as serving after a segment daemon heard from it (L13).
 	HeardFor = 10 * time.Second
+	// ReportedWithin is how soon after its last lease renewal segment daemons report a gateway that
+	// still has clients (L22). It covers three rounds of pings and a heartbeat, and is below the 10 s
+	// after which commands of v0.3.0 time out.
+	ReportedWithin = 8 * time.Second
 	// DrainFor is how long a gateway may keep an exclusive volume only to finish the writes of a former
 	// holder (U4). It may be cut off from the segment daemons, and still renew its lease.
 	DrainFor = 10 * time.Second
@@ -30,6 +35,12 @@ type Writer struct {
 	Opening bool
 	// Heard is set if a segment daemon accepted a message from this writer in the last HeardFor.
 	Heard bool
+	// HeardAgo is the age of the last such report, if Heard is set.
+	HeardAgo time.Duration
+	// Observed is how long this leader has been receiving heartbeats without interruption.
+	Observed time.Duration
+	// Command is set if the writer is known to be a command, which never has clients.
+	Command bool
 	// Confirmed is set if the writer enforces the current access list, and no write of a removed
 	// client is outstanding.
 	Confirmed bool
@@ -41,6 +52,33 @@ type Writer struct {
 // Serving reports whether segment daemons still hear from a gateway that may have clients.
 func (w Writer) Serving(v *metadata.Volume) bool {
 	return w.Heard && !v.Clean && !v.Keeper
+}
+
+// Use says whether clients are using a volume.
+type Use uint8
+
+// The results of UseOf.
+const (
+	MaybeInUse Use = iota // more evidence is needed
+	InUse
+	Detached
+)
+
+// UseOf decides whether a volume whose lease has expired is still in use (L22).
+func UseOf(v *metadata.Volume, w Writer) Use {
+	switch {
+	case v.State == metadata.Closed, v.Keeper, v.Deleting:
+		return Detached
+	case w.Serving(v) && w.HeardAgo < metadata.LeaseFor:
+		return InUse
+	case w.Serving(v): // it is between two pings, or has just been stopped
+		return MaybeInUse
+	case w.Command:
+		return Detached
+	case w.Silent < ReportedWithin, v.PGs > 0 && w.Observed < ReportedWithin:
+		return MaybeInUse
+	}
+	return Detached
 }
 
 // MayRepair reports whether a repair worker may open the volume to change its groups (H1, L13).

@@ -22,6 +22,7 @@ type gateway struct {
 	direct *metadata.Client // the same caller, without the scheduler
 	ctx    context.Context  //nolint:containedctx // ends with the process
 	cancel context.CancelFunc
+	daemon bool // false in a command
 
 	// Guarded by the world's mutex.
 	volumes []*openVolume
@@ -45,6 +46,7 @@ func (c *cluster) startGateway(legacy bool) *gateway {
 	p.legacy = legacy
 	w.notef("%s starts (legacy: %v)", p.name, legacy)
 	g := p.newGateway()
+	g.daemon = true
 	g.agent.Start(g)
 	c.gateways = append(c.gateways, g)
 	return g
@@ -95,7 +97,7 @@ func (g *gateway) acquire(ctx context.Context, id block.VolumeID, client, force 
 }
 
 func (g *gateway) open(ctx context.Context, id block.VolumeID, client, force bool) (*openVolume, error) {
-	r := metadata.OpenRequest{Volume: id.String(), Gateway: g.id(), Takeover: force, Unattended: !client}
+	r := metadata.OpenRequest{Volume: id.String(), Gateway: g.id(), Takeover: force, Unattended: !client, Command: !g.daemon}
 	sent := g.Elapsed()
 	opened, err := g.meta.OpenVolume(ctx, r)
 	if err != nil {

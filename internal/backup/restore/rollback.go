@@ -103,10 +103,9 @@ func (c *Client) rollback(ctx context.Context, refs []Ref, o Options) (done []Ro
 // detachedVolume returns a volume once no client is using it.
 func (c *Client) detachedVolume(ctx context.Context, name string) (v metadata.Volume, err error) {
 	err = c.whenDetached(ctx, name, func() (err error) {
-		if v, err = c.Meta.Volume(ctx, name); err == nil && v.Leased && !v.Origin.Needed() {
-			// A repair worker has a lease too, but does not count as a user (H2). Only the metadata
-			// service can tell them apart, so ask it with a no-op rename, which fails if the volume
-			// is in use.
+		if v, err = c.Meta.Volume(ctx, name); err == nil && v.State != metadata.Closed && (!v.Leased || !v.Origin.Needed()) {
+			// A repair worker has a lease and no clients (H2), and a gateway can have clients and no
+			// lease (L22). Ask the leader with a no-op rename, which fails if the volume is in use.
 			_, err = c.Meta.RenameVolume(ctx, v.Name, v.Name)
 		}
 		return err

@@ -78,9 +78,10 @@ func (m *memory) clientsCutOffBy(v metadata.Volume, list *metadata.Access) (all 
 	if l.epoch != v.Epoch || v.State == metadata.Closed || silent >= orphanTTL {
 		return nil
 	}
+	down := silent >= m.leaseFor && !m.writerLocked(&v).Serving(&v)
 	for _, c := range l.served {
 		switch {
-		case metadata.Decide(c.Caller, list) >= c.Right, silent >= m.leaseFor && c.Name == "":
+		case metadata.Decide(c.Caller, list) >= c.Right, down && c.Name == "":
 		case c.Local:
 			all = append(all, c.String())
 		case c.LacksCertificate(list):

@@ -32,7 +32,7 @@ func (ld *Leader) SetHold(ctx context.Context, req *pb.SetHoldRequest) (metadata
 	if from != to {
 		command.Event = VolumeEvent(metadata.EventHolderChanged, v.ID, v.Name, "%s", holdChange(from, to))
 	}
-	return ld.proposeAccess(ctx, command)
+	return ld.proposeHold(ctx, command)
 }
 
 // AttachmentHold takes or releases a hold for a client that attaches or detaches (U2).
@@ -48,9 +48,35 @@ func (ld *Leader) AttachmentHold(ctx context.Context, req *pb.AttachmentHoldRequ
 	if req.GetRelease() {
 		from, to = to, from
 	}
-	return ld.proposeAccess(ctx, &pb.Command{
+	return ld.proposeHold(ctx, &pb.Command{
 		Event: VolumeEvent(metadata.EventHolderChanged, v.ID, v.Name, "%s", holdChange(from, to)),
 		Body:  &pb.Command_AttachmentHold{AttachmentHold: req},
+	})
+}
+
+func (ld *Leader) proposeHold(ctx context.Context, c *pb.Command) (metadata.Volume, error) {
+	ld.holdsMu.RLock()
+	defer ld.holdsMu.RUnlock()
+	return ld.proposeAccess(ctx, c)
+}
+
+// WhileDeletable is like WhileDetached, but the volume must not have a holder either (L22). The state
+// machine cannot check that, because it must replay logs in which held volumes were deleted.
+func (ld *Leader) WhileDeletable(ctx context.Context, nameOrID string, force bool, propose func(metadata.Volume) error) error {
+	return ld.WhileDetached(ctx, nameOrID, force, func(v metadata.Volume) error {
+		if force {
+			return propose(v)
+		}
+		ld.holdsMu.Lock()
+		defer ld.holdsMu.Unlock()
+		now, err := ld.Volume(v.ID.String())
+		if err != nil {
+			return err
+		}
+		if holder := now.Access.Held().Holder; holder != "" && !now.Deleting {
+			return block.Errorf(block.Held, "volume %s is held by %s, which may still have it mounted: release it first", now.Name, holder)
+		}
+		return propose(v)
 	})
 }
 

@@ -42,6 +42,9 @@ type Config struct {
 	// DownAfter is the default of the down-after setting, and LeaseFor is the duration of a volume's
 	// lease. They default to the constants in package metadata.
 	DownAfter, LeaseFor time.Duration
+	// SparseHeartbeats is for simulations whose nodes send a heartbeat only when they have something
+	// to report. A gap in heartbeats then hides no serving gateway (L22).
+	SparseHeartbeats bool
 }
 
 // Leader holds the leader's in-memory state and makes its decisions. Every member has a Leader,
@@ -61,6 +64,8 @@ type Leader struct {
 	maintenanceMu sync.Mutex
 	// beginBackupMu ensures that only one gateway is allowed to initialize a new backup store.
 	beginBackupMu sync.Mutex
+	// holdsMu is read-locked to commit a hold, and locked to delete a volume that must have none.
+	holdsMu sync.RWMutex
 }
 
 // MaxAttempts bounds how often a command is proposed when the state that it was based on keeps
@@ -74,6 +79,7 @@ func New(raft Consensus, cfg Config) *Leader {
 	}
 	ld := &Leader{raft: raft, fsm: raft.FSM(), log: cfg.Logger, clock: cfg.Clock, peers: cfg.Peers}
 	ld.mem = newMemory(cfg.Clock, cmp.Or(cfg.DownAfter, metadata.DownAfter), cmp.Or(cfg.LeaseFor, metadata.LeaseFor), ld.fsm.Settings)
+	ld.mem.sparseHeartbeats = cfg.SparseHeartbeats
 	ld.repair = repairLoop{ld: ld, start: cfg.Clock.Now()}
 	ld.repair.reset()
 	ld.fsm.SetObserver(ld)

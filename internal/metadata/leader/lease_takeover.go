@@ -16,7 +16,7 @@ import (
 
 // requesterOf returns the gateway and the client that ask for a volume.
 func requesterOf(req *pb.OpenVolumeRequest) requester {
-	from := requester{gateway: metadata.GatewayID(req.GetGateway()), client: req.GetClient()}
+	from := requester{gateway: metadata.GatewayID(req.GetGateway()), client: req.GetClient(), purpose: purposeOf(req)}
 	if req.GetCaller() != nil {
 		caller := metadata.ServedFromPB(req.GetCaller())
 		from.caller = &caller

@@ -40,7 +40,7 @@ func (ld *Leader) OpenVolume(ctx context.Context, t consensus.Term, req *pb.Open
 				err = ld.admitWorker(&v, req.GetLevel())
 			}
 		} else if !req.GetTakeover() {
-			v, err = ld.mem.awaitFree(ctx, requesterOf(req), asked, read)
+			v, err = ld.mem.awaitAvailable(ctx, requesterOf(req), asked, read)
 		}
 		if err == nil {
 			err = checkOpener(v, req)
@@ -51,7 +51,7 @@ func (ld *Leader) OpenVolume(ctx context.Context, t consensus.Term, req *pb.Open
 		waiting := ld.mem.orphans(v, req.GetClient())
 		// Record the lease in memory before proposing the new volume epoch. If two gateways race to open
 		// the volume, the one whose proposal is rejected then sees the other's lease.
-		l := lease{gateway: gateway, epoch: v.Epoch + 1, clients: []string{req.GetClient()}, served: requesterOf(req).served(v)}
+		l := lease{gateway: gateway, epoch: v.Epoch + 1, clients: []string{req.GetClient()}, served: requesterOf(req).served(v), command: isCommand(req)}
 		_ = ld.viewBackup(func(b backupView) error { // fails only without backup records
 			l.epoch = b.env.Ledger.NextEpoch(v.ID, v.Epoch)
 			b.HandOver(b.env, v.ID)

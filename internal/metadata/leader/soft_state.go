@@ -21,6 +21,7 @@ type memory struct {
 	clock            clock.Clock
 	defaultDownAfter time.Duration // the default for the down-after setting
 	leaseFor         time.Duration
+	sparseHeartbeats bool // see Config
 	settings         func() setting.Values
 	pending          pendingPlacements
 	notices          notices
@@ -44,9 +45,10 @@ type memory struct {
 		wantedPoints map[block.VolumeID]uint64            // ids of pending restore point requests
 		orphans      map[block.VolumeID]map[string]orphan // see lease_takeover.go
 		writers      map[block.VolumeID]activity          // see volume_lease.go
-		slow         map[block.NodeID]bool                // nodes with slow disks, set by the repair loop
-		unreachable  map[block.NodeID]bool                // also set by the repair loop
-		revoked      map[block.NodeID]time.Time           // when each node last called with a revoked certificate
+		heartbeats   heartbeatRun
+		slow         map[block.NodeID]bool      // nodes with slow disks, set by the repair loop
+		unreachable  map[block.NodeID]bool      // also set by the repair loop
+		revoked      map[block.NodeID]time.Time // when each node last called with a revoked certificate
 	}
 }
 
@@ -101,7 +103,7 @@ func (m *memory) reset(t consensus.Term) {
 	m.mu.slow, m.mu.unreachable, m.mu.revoked = nil, nil, make(map[block.NodeID]time.Time)
 	m.mu.wantedPoints = make(map[block.VolumeID]uint64)
 	m.mu.orphans = make(map[block.VolumeID]map[string]orphan)
-	m.mu.writers = make(map[block.VolumeID]activity)
+	m.mu.writers, m.mu.heartbeats = make(map[block.VolumeID]activity), heartbeatRun{}
 	m.fences.reset()
 	m.notices.reset()
 }

@@ -33,6 +33,7 @@ type lease struct {
 	served    []metadata.Served
 	// unattended is set if the volume is open without a client. Any gateway may take it.
 	unattended bool
+	command    bool // a command has the volume, not a gateway
 	// lacking lists the groups with incomplete copies, and truncated is set if there are more.
 	// lacking is nil if the gateway does not report such groups.
 	lacking   map[block.PGIndex]metadata.Lack
@@ -56,6 +57,7 @@ type requester struct {
 	gateway metadata.GatewayID
 	client  string           // the name that the client gave, or empty
 	caller  *metadata.Served // that client's identity; nil if the gateway does not send it
+	purpose purpose
 }
 
 // servesOnly reports whether the gateway with this lease serves no client other than the given one,
@@ -90,6 +92,7 @@ func (m *memory) grant(t consensus.Term, id block.VolumeID, l lease) {
 	if old := m.mu.leases[id]; old.epoch == l.epoch {
 		l.window = old.window.after(l.traffic, m.clock.Now())
 		l.traffic = cmp.Or(l.traffic, old.traffic)
+		l.command = l.command || old.command && old.gateway == l.gateway
 	}
 	if old := m.mu.leases[id]; l.draining && old.draining && old.epoch == l.epoch {
 		l.drainingFor = old.drainingFor + m.clock.Now().Sub(old.renewed)
@@ -319,6 +322,7 @@ func (m *memory) recordWriters(all []metadata.ActiveWriter) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.clock.Now()
+	m.mu.heartbeats.extend(now)
 	for _, w := range all {
 		if w.Epoch >= m.mu.writers[w.Volume].epoch {
 			m.mu.writers[w.Volume] = activity{w.Epoch, now}
@@ -352,10 +356,15 @@ func (m *memory) writerLocked(v *metadata.Volume) repair.Writer {
 		Silent:    now.Sub(since),
 		Opening:   known && l.epoch > v.Epoch && now.Sub(since) < m.leaseFor,
 		Heard:     heard && a.epoch == v.Epoch && now.Sub(a.at) < repair.HeardFor && a.at.Sub(since) >= m.leaseFor,
+		HeardAgo:  now.Sub(a.at),
+		Observed:  m.mu.heartbeats.length(now),
 		Confirmed: known && l.epoch == v.Epoch && l.access != nil && *l.access >= v.Access.Last(),
 	}
+	if m.sparseHeartbeats {
+		w.Observed = now.Sub(m.mu.since)
+	}
 	if l.epoch == v.Epoch {
-		w.Draining = l.drainingFor
+		w.Draining, w.Command = l.drainingFor, l.command
 	}
 	return w
 }

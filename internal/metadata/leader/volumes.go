@@ -60,17 +60,15 @@ func (ld *Leader) Resize(ctx context.Context, v metadata.Volume, to block.ByteCo
 	return r.Volume, err
 }
 
-// WhileDetached calls propose for a volume that no gateway has open. With force, the volume may be
-// open. It retries if the volume was opened meanwhile. Error kinds: any from propose; Held.
+// WhileDetached calls propose for a volume that is not in use (L22). With force, it may be in
+// use. It retries if the volume was opened meanwhile. Error kinds: any from propose; Held; Unavailable.
 func (ld *Leader) WhileDetached(ctx context.Context, nameOrID string, force bool, propose func(metadata.Volume) error) error {
 	asked := ld.mem.grantSeq()
 	read := func() (metadata.Volume, error) { return ld.Volume(nameOrID) }
 	for range MaxAttempts {
 		v, err := read()
 		if !force {
-			if v, err = ld.mem.awaitFree(ctx, requester{}, asked, read); err == nil {
-				err = ld.mem.checkNoOrphans(v)
-			}
+			v, err = ld.mem.awaitAvailable(ctx, requester{purpose: forExclusiveCommand}, asked, read)
 		}
 		if err == nil {
 			err = propose(v)

@@ -183,7 +183,7 @@ func (s *Server) DeleteVolume(ctx context.Context, req *pb.DeleteVolumeRequest) 
 	if reply.GetSeconds() == 0 {
 		what = "was deleted permanently"
 	}
-	err := s.leader.WhileDetached(ctx, req.GetVolume(), req.GetForce(), func(v metadata.Volume) error {
+	err := s.leader.WhileDeletable(ctx, req.GetVolume(), req.GetForce(), func(v metadata.Volume) error {
 		var name string
 		if req.GetVolume() == v.Name { // a rename may commit between the lookup and this command
 			name = v.Name

@@ -48,7 +48,7 @@ func New(st *state.State, c clock.Clock, proposed func(*pb.Command)) *Leader {
 	m := &member{cluster: st.Cluster(), proposed: proposed}
 	m.fsm = consensus.NewFSM(c, func(error) { m.failed.Store(true) })
 	m.fsm.Swap(func(*state.State) *state.State { return st })
-	ld := leader.New(m, leader.Config{Logger: slog.New(slog.DiscardHandler), Clock: c})
+	ld := leader.New(m, leader.Config{Logger: slog.New(slog.DiscardHandler), Clock: c, SparseHeartbeats: true})
 	server := rpc.NewServer(m, ld)
 	s := &Leader{MetadataServer: server, server: server, leader: ld, member: m, clock: c}
 	s.Elect()
