@@ -53,7 +53,7 @@ func (s *Server) replacePrevious(c *conn, e *Export) error {
 	}
 	if former != nil && former != gone && !former.Silent() {
 		c.displaced = former.displaced
-		c.displaced.Displaced(time.Now())
+		c.displaced.Displaced(time.Now(), former.wrote.Load())
 	}
 	s.mu.clients[key], c.key = c, key
 	s.mu.Unlock()
@@ -78,7 +78,7 @@ func (c *conn) refusalLocked(next *conn, e *Export) error {
 	case c.attachment != next.attachment:
 		return block.Errorf(block.Held, "client %s is still connected to volume %s; if this machine is a clone of it, "+
 			"give it an /etc/machine-id of its own, or attach with --client NAME", e.Client, e.Name)
-	case c.attachment == "" && c.displaced.Contested(now): // with an attachment ID, both are the same machine
+	case c.attachment == "" && c.displaced.Protects(now, c.wrote.Load()): // with an attachment ID, both are the same machine
 		return c.displaced.Refuse(now, e.Name, e.Client, c.remoteAddr())
 	}
 	return nil

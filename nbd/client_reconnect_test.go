@@ -115,12 +115,33 @@ func TestL15ReaderDoesNotDisplaceWriter(t *testing.T) {
 	writer.alive()
 }
 
+func (c *client) writeByte() *client {
+	c.request(0, write, 1, 0, 1, []byte{'w'})
+	c.wantSimple(1, nbd.OK)
+	return c
+}
+
+// The target of a live migration has the guest's name, and only reads until the switchover.
+func TestM3GuestDisplacesMigrationTarget(t *testing.T) {
+	s, _ := serve(t, nil)
+	guest := session(t, s, "disk/me").writeByte()
+	for range 3 {
+		target := session(t, s, "disk/me")
+		guest.wantEnd()
+		target.alive()
+		source := session(t, s, "disk/me").writeByte()
+		target.wantEnd()
+		guest = session(t, s, "disk/me").writeByte() // the target, after the switchover
+		source.wantEnd()
+	}
+}
+
 func TestL15HolderStaysAfterTwoDisplacements(t *testing.T) {
 	t.Parallel()
 	s, _ := serve(t, nil)
-	holder := session(t, s, "disk/me")
+	holder := session(t, s, "disk/me").writeByte()
 	for range 2 {
-		next := session(t, s, "disk/me")
+		next := session(t, s, "disk/me").writeByte()
 		holder.wantEnd()
 		holder = next
 	}
@@ -132,7 +153,7 @@ func TestL15HolderStaysAfterTwoDisplacements(t *testing.T) {
 	holder.alive()
 	for range 5 { // a client that closes its connection first is never refused
 		holder.Close()
-		holder = session(t, s, "disk/me")
+		holder = session(t, s, "disk/me").writeByte()
 	}
 }
 

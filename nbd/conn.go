@@ -69,6 +69,8 @@ type conn struct {
 	// accepted, or 0 if none has. readEnded is set once the reader will submit no more requests.
 	waitedAt  atomic.Int64
 	readEnded atomic.Bool
+	// wrote is set once a write, trim or zeroing has been submitted (M3).
+	wrote atomic.Bool
 	// lastFailureLog is when a failed request was last logged, in nanoseconds since accepted, or 0
 	// if none was.
 	lastFailureLog atomic.Int64

@@ -133,6 +133,9 @@ func (c *conn) accept(h header) error {
 		t.completeLocally(refused)
 		return nil
 	}
+	if rules[h.cmd].mutates && !c.wrote.Load() {
+		c.wrote.Store(true)
+	}
 	c.dev.Submit(&t.req)
 	return nil
 }

@@ -71,16 +71,19 @@ func (s *clientSet) applyAccess(list *metadata.Access) {
 // served returns the connected clients, with one entry for all connections of the same client.
 func (s *clientSet) served() (all []metadata.Served) {
 	s.mu.Lock()
-	alive := make(map[metadata.Caller]bool)
+	alive, wrote := make(map[metadata.Caller]bool), make(map[metadata.Caller]bool)
 	for g := range s.mu.here {
 		all = append(all, metadata.Served{Caller: g.caller(), Right: g.Right, Address: g.Address})
 		if p := g.peer.Load(); p == nil || !(*p).Silent() {
 			alive[g.caller()] = true
 		}
+		if g.writes.Load() {
+			wrote[g.caller()] = true
+		}
 	}
 	s.mu.Unlock()
 	for i := range all {
-		all[i].Silent = !alive[all[i].Caller]
+		all[i].Silent, all[i].NoWrites = !alive[all[i].Caller], !wrote[all[i].Caller]
 	}
 	slices.SortFunc(all, func(a, b metadata.Served) int {
 		return cmp.Or(strings.Compare(a.String(), b.String()), cmp.Compare(b.Right, a.Right), strings.Compare(a.Address, b.Address))

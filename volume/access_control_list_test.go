@@ -84,11 +84,25 @@ func TestC9EachClientIsReportedOnce(t *testing.T) {
 	meet(Client{Certificate: "web1", Address: "192.0.2.1:8"})
 	meet(Client{Name: "web2", Local: true})
 	want := []metadata.Served{
-		{Caller: metadata.Caller{Certificate: "web1"}, Right: metadata.MayWrite, Address: "192.0.2.1:8"},
-		{Caller: metadata.Caller{Name: "web2", Local: true}, Right: metadata.MayWrite},
+		{Caller: metadata.Caller{Certificate: "web1"}, Right: metadata.MayWrite, Address: "192.0.2.1:8", NoWrites: true},
+		{Caller: metadata.Caller{Name: "web2", Local: true}, Right: metadata.MayWrite, NoWrites: true},
 	}
 	if got := s.clients.served(); !slices.Equal(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
+	}
+}
+
+func TestM3LeaseReportsWhetherTheConnectionHasWritten(t *testing.T) {
+	s := newServed(t)
+	for i := range 2 {
+		g := s.attach("vm1")
+		if !s.clients.served()[0].NoWrites {
+			t.Errorf("connection %d is reported as a writer at its handshake", i)
+		}
+		if s.write(g); s.clients.served()[0].NoWrites {
+			t.Errorf("the write of connection %d is not reported", i)
+		}
+		g.Leave()
 	}
 }
 

@@ -142,8 +142,8 @@ func TestA12FirstWriteWaitsForMetadata(t *testing.T) {
 	s.service.err = block.Errorf(block.Unavailable, "no leader")
 	w := newTestWaiter()
 	w.gone.Store(true)
-	if err := web1.beginWriting(w); !errors.Is(err, block.Closed) || web1.writes {
-		t.Errorf("%v, writes: %v", err, web1.writes)
+	if err := web1.beginWriting(w); !errors.Is(err, block.Closed) || web1.writes.Load() {
+		t.Errorf("%v, writes: %v", err, web1.writes.Load())
 	}
 	s.service.err = block.Errorf(block.Version, "the cluster version is too old")
 	if g := s.attach("web2"); g.Attachment != "" {

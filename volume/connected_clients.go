@@ -66,7 +66,7 @@ type AdmittedClient struct {
 	Right   metadata.Right // its access right
 	revoked bool           // it has since lost a right; guarded by clientSet.mu
 	v       *Volume
-	writes  bool // it has started to write; used only by its handle
+	writes  atomic.Bool // it has started to write
 	peer    atomic.Pointer[Peer]
 }
 
@@ -261,7 +261,7 @@ func (g *AdmittedClient) beginWriting(w Waiter) error {
 		if err == nil && waited && disconnected(w) {
 			err = errDisconnected
 		}
-		g.writes = err == nil
+		g.writes.Store(err == nil)
 		if !errors.Is(err, block.Unavailable) || v.hasTimedOut(began) {
 			return err
 		}

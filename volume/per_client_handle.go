@@ -47,7 +47,7 @@ func (h *Handle) mayWrite(w Waiter) bool {
 		h.beforeWait()
 		<-*resumed
 	}
-	if h.client == nil || h.client.writes {
+	if h.client == nil || h.client.writes.Load() {
 		return true
 	}
 	h.Kick() // send the batched requests before blocking

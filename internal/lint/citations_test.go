@@ -22,7 +22,7 @@ import (
 // A § that follows the name of a source ("RFC 3720 §B.4", "SIGMOD 2018 §4.1") refers to that
 // source instead.
 var (
-	citedRule    = regexp.MustCompile(`\b[RBDSGTIAHCELUK][1-9][0-9]?\b`)
+	citedRule    = regexp.MustCompile(`\b[RBDSGTIAHCELUKM][1-9][0-9]?\b`)
 	citedSection = regexp.MustCompile(`([A-Z]+ [0-9]{4} )?§ ?([A-Za-z0-9.]*[A-Za-z0-9])`)
 	citedNBD     = regexp.MustCompile(`\brules? ([1-9][0-9]?(?:(?:, | and | to )[1-9][0-9]?)*)\b`)
 	citedADR     = regexp.MustCompile(`\b(?:ADR|adr)(?:/|\s+(?://\s*)?)0*([1-9][0-9]*)\b`)

@@ -39,38 +39,69 @@ func Check(holder, asker Party, volume, name string) error {
 const (
 	// Window is how long a displacement is remembered.
 	Window = time.Minute
-	// limit is how often clients of one name may take a volume from each other before further
-	// takeovers are refused. With an even number, the volume ends up with the client that had it
-	// first.
+	// limit is how many connections that have written may be displaced in a row before further
+	// takeovers are refused. With an even number, the volume ends up with the writer that had it first.
 	limit = 2
+	// burst is how many displacements within Window are not delayed.
+	burst = 10
+	// Each further displacement adds delayStep to the delay, up to maxDelay. Two readers then use
+	// 8,640 of a volume's epochs a day.
+	delayStep = time.Second
+	maxDelay  = 10 * time.Second
 )
 
-// History detects two live clients that share a name and keep displacing each other.
+// History detects two live clients that share a name and keep displacing each other (M3).
 // The zero value is ready to use.
 type History struct {
-	count int
-	last  time.Time // time of the last displacement or refusal
+	writers int              // consecutive displacements of connections that had written
+	recent  [burst]time.Time // the last displacements, newest first
+	refused time.Time        // the last refusal
+	delay   time.Duration    // from the last displacement to the next
 }
 
-// Displaced records that a client with a live connection was displaced.
-func (h *History) Displaced(now time.Time) {
-	if now.Sub(h.last) >= Window {
-		h.count = 0
+// Displaced records that a live connection was displaced, and whether it had written.
+func (h *History) Displaced(now time.Time, wrote bool) {
+	if h.expired(now) {
+		*h = History{}
 	}
-	h.count++
-	h.last = now
+	if h.writers++; !wrote {
+		h.writers = 0
+	}
+	copy(h.recent[1:], h.recent[:])
+	h.recent[0] = now
+	if h.delay > 0 || inWindow(h.recent[burst-1], now) {
+		h.delay = min(h.delay+delayStep, maxDelay)
+	}
 }
 
-// Contested reports whether the limit of displacements has been reached, so that a holder with a
-// live connection must not be displaced.
+func inWindow(t, now time.Time) bool { return !t.IsZero() && now.Sub(t) < Window }
+
+func (h *History) expired(now time.Time) bool {
+	return !inWindow(h.recent[0], now) && !inWindow(h.refused, now)
+}
+
+// Protects reports whether a live connection must not be displaced. One that has not written is never
+// protected: it may be the target of a live migration, and its rival the running guest. The rival
+// cannot be judged, because no connection has written at its handshake.
+func (h *History) Protects(now time.Time, wrote bool) bool {
+	return wrote && h.writers >= limit && !h.expired(now)
+}
+
+// Delay returns how much longer the next displacement must wait, if it moves the volume to another
+// gateway.
+func (h *History) Delay(now time.Time) time.Duration {
+	return max(h.delay-now.Sub(h.recent[0]), 0)
+}
+
+// Contested reports whether clients are being refused or delayed.
 func (h *History) Contested(now time.Time) bool {
-	return h.count >= limit && now.Sub(h.last) < Window
+	return inWindow(h.refused, now) || h.delay > 0 && !h.expired(now)
 }
 
 // Refuse returns the error, of kind Held, for a client that may not displace another of the same
-// name (see Contested). It restarts Window, so a client that keeps retrying stays refused.
+// name (see Protects). It restarts Window, so a client that keeps retrying stays refused.
 func (h *History) Refuse(now time.Time, volume, name, holderAddress string) error {
-	h.last = now
+	h.refused = now
 	return block.Errorf(block.Held, "two clients use volume %s under the name %s and keep displacing each other; "+
 		"the one at %s keeps it while it is connected. Stop one of them, or give each its own name", volume, name, holderAddress)
 }

@@ -31,7 +31,7 @@ func (from requester) served(v metadata.Volume) []metadata.Served {
 		return nil
 	}
 	c := *from.caller
-	c.Right = metadata.Decide(c.Caller, v.Access)
+	c.Right, c.NoWrites = metadata.Decide(c.Caller, v.Access), true
 	return []metadata.Served{c}
 }
 
@@ -75,10 +75,16 @@ func (l *lease) yieldTo(from requester, v metadata.Volume, now time.Time) error 
 			}
 		}
 	}
-	if rival, found := l.rivalOf(from.client); found && l.displaced.Contested(now) {
+	if rival, found := l.rivalOf(from.client); found && l.displaced.Protects(now, !rival.NoWrites) {
 		return l.displaced.Refuse(now, v.Name, name, rival.Address)
 	}
 	return nil
+}
+
+// delays reports whether the client must wait before it takes the volume from its rival (M3).
+func (l *lease) delays(client string, now time.Time) bool {
+	_, found := l.rivalOf(client)
+	return found && l.displaced.Delay(now) > 0
 }
 
 // rivalOf returns a responsive client of the lease's gateway that has the given name, and so may be
@@ -99,8 +105,8 @@ func (l *lease) inherit(old lease, now time.Time, leaseFor time.Duration) {
 	if l.epoch == old.epoch || l.gateway == old.gateway || len(l.clients) != 1 || now.Sub(old.renewed) >= leaseFor {
 		return
 	}
-	if _, found := old.rivalOf(l.clients[0]); found {
-		l.displaced.Displaced(now)
+	if rival, found := old.rivalOf(l.clients[0]); found {
+		l.displaced.Displaced(now, !rival.NoWrites)
 	}
 }
 

@@ -147,6 +147,7 @@ func (m *memory) grantSeq() grantSeq {
 // yet, for one of these reasons:
 //   - The lease has not expired, but its owner may be dead.
 //   - The owner has no clients, and is about to close the volume unless a client connects (A7).
+//   - The volume has moved too often between clients of one name (M3).
 //   - This leader was elected less than one lease duration ago, and the owner, if it is alive, has
 //     not renewed here yet.
 //
@@ -162,9 +163,14 @@ func (m *memory) checkHeld(v metadata.Volume, from requester, asked grantSeq, ma
 		if l.seq > asked && l.servesOnly(from.client) {
 			err := l.yieldTo(from, v, m.clock.Now())
 			m.mu.leases[v.ID] = l
-			return 0, nil, err
-		}
-		if l.seq > asked && (len(l.clients) > 0 || !mayWait) {
+			if err != nil || !l.delays(from.client, m.clock.Now()) {
+				return 0, nil, err
+			}
+			if !mayWait {
+				return 0, nil, &metadata.Redirect{Pending: true,
+					Reason: "clients named " + from.client + " keep taking volume " + v.Name + " from each other, so its next move is delayed"}
+			}
+		} else if l.seq > asked && (len(l.clients) > 0 || !mayWait) {
 			return 0, nil, block.Errorf(block.Held,
 				"volume %s is held by gateway %s (%s), which has just renewed its lease. "+
 					"Connect to that gateway, or stop it: its lease expires %v after the last renewal. "+
@@ -187,7 +193,7 @@ func (m *memory) checkHeld(v metadata.Volume, from requester, asked grantSeq, ma
 // that read returns. asked is the value of grantSeq when the request arrived. A live owner renews
 // within one renewal interval, and a dead owner's lease expires. An owner without clients gets one
 // and a half lease durations to close the volume, which is less than the timeout of one call
-// attempt. Error kinds: Held; any from read.
+// attempt. Error kinds: Held; Unavailable if a move is still delayed then; any from read.
 func (m *memory) awaitFree(ctx context.Context, from requester, asked grantSeq, read func() (metadata.Volume, error)) (metadata.Volume, error) {
 	for began := m.clock.Now(); ; {
 		v, err := read()
@@ -240,7 +246,7 @@ func (m *memory) reportedStatus(v metadata.Volume) (vs metadata.VolumeStatus) {
 	}
 	vs.Unhealthy, vs.Counters, vs.Traffic, vs.Former = l.unhealthy, l.counters, l.traffic, l.access == nil
 	if v.Leased {
-		vs.Recent = l.window.recent
+		vs.Recent, vs.Contested = l.window.recent, l.displaced.Contested(m.clock.Now())
 	}
 	return vs
 }
