@@ -222,7 +222,7 @@ func TestU6RemovedClientIsNoOrphan(t *testing.T) {
 		if reply.Roll == nil || len(reply.Roll.Waiting) > 0 {
 			t.Errorf("the gateway gets the roll %+v, want one without waiting clients", reply.Roll)
 		}
-		r.hand.Advance(metadata.LeaseFor)
+		r.hand.Advance(repair.ReportedWithin)
 		r.must(r.c.DeleteVolume(within(t), "v", false))
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/repair"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
@@ -318,7 +319,7 @@ func TestA7ClientsThatWaitKeepTheirVolume(t *testing.T) {
 		}
 		serve(o.Volume, "g2", "web2", "web1") // web1 is back
 		serve(o.Volume, "g2")                 // both clients have left
-		clk.Advance(metadata.LeaseFor)
+		clk.Advance(repair.ReportedWithin)
 		if err := c.DeleteVolume(within(t), "v", false); err != nil {
 			t.Error(err)
 		}
