@@ -78,7 +78,11 @@ func (s *Setting) parse(text string) (Value, error) {
 	case s.bareUnit == "":
 		return 0, block.Errorf(block.Invalid, "%s has no unit: write %sd for days, or %sh for hours", text, text, text)
 	}
-	return s.Unit.parse(text + s.bareUnit)
+	if v, err = s.Unit.parse(text + s.bareUnit); err != nil || v > s.Most {
+		return 0, block.Errorf(block.Invalid, "%q is not a period of at most %s: a number without a unit counts %s",
+			text, s.Unit.Text(s.Most), s.bareUnit)
+	}
+	return v, nil
 }
 
 func names() (list []string) {
@@ -189,9 +193,9 @@ var (
 	// BackupVerify is off by default, because providers can charge more for reads than for storage.
 	BackupVerify = longPeriod("", orOff(add("backup-verify", OrOff, 0, minute, 3650*day, "how often all data in the backup is read back")))
 
-	KeepSeconds = longPeriod("s", add("keep-seconds", Seconds, 7*day, minute, 3650*day, "how long the backup keeps every restore point"))
-	KeepDays    = longPeriod("d", add("keep-days", Seconds, 30*day, 0, 3650*day, "how long the backup keeps the end of each day"))
-	KeepWeeks   = longPeriod("w", add("keep-weeks", Seconds, 90*day, 0, 3650*day, "how long the backup keeps the end of each week"))
+	KeepSeconds = longPeriod("seconds", add("keep-seconds", Seconds, 7*day, minute, 3650*day, "how long the backup keeps every restore point"))
+	KeepDays    = longPeriod("days", add("keep-days", Seconds, 30*day, 0, 3650*day, "how long the backup keeps the end of each day"))
+	KeepWeeks   = longPeriod("weeks", add("keep-weeks", Seconds, 90*day, 0, 3650*day, "how long the backup keeps the end of each week"))
 	KeepDeleted = longPeriod("", add("keep-deleted", Seconds, 7*day, 0, 365*day, "how long a deleted volume can be undeleted"))
 	KeepEvents  = add("keep-events", Count, 4096, 100, 16384, "number of events kept")
 )

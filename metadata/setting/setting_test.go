@@ -68,6 +68,8 @@ func TestRead(t *testing.T) {
 		saying     string
 	}{
 		{"lost-afer", "20m", block.NotFound, "the settings are place-up-to, down-after, lost-after"},
+		{"keep-days", "2592000", block.Invalid, `"2592000" is not a period of at most 3650d: a number without a unit counts days`},
+		{"keep-weeks", "3600", block.Invalid, `"3600" is not a period of at most 3650d: a number without a unit counts weeks`},
 		{"lost-after", "soon", block.Invalid, `lost-after: time "soon" is not understood`},
 		{"lost-after", "90.5s", block.Invalid, "not a whole number of seconds"},
 		{"lost-after", "5s", block.Invalid, "lost-after must be 1m to 30d, not 5s"},
@@ -78,7 +80,7 @@ func TestRead(t *testing.T) {
 		{"repair-rate", "1MiB", block.Invalid, "repair-rate must be 16MiB to 2GiB, not 1MiB"},
 		{"backup-verify", "90", block.Invalid, "backup-verify: 90 has no unit: write 90d"},
 		{"keep-deleted", "7", block.Invalid, "keep-deleted: 7 has no unit: write 7d"},
-		{"keep-days", "86400", block.Invalid, "keep-days must be 0s to 3650d, not 86400d"},
+		{"keep-days", "86400", block.Invalid, `keep-days: "86400" is not a period of at most 3650d`},
 		{"keep-events", "", block.Invalid, "not a whole number, such as 4096"},
 		{"keep-events", "99999999999999999999", block.Invalid, "not a whole number"},
 	} {
