@@ -142,5 +142,5 @@ func gatewayToPB(g Gateway) *pb.Gateway {
 
 func gatewayFromPB(p *pb.Gateway) Gateway {
 	return Gateway{ID: GatewayID(p.GetId()), Address: p.GetAddress(), Silent: time.Duration(p.GetSilentNs()), Down: p.GetDown(),
-		Zone: block.Zone(p.GetZone()), Version: p.GetVersion()}
+		Zone: block.Zone(p.GetZone()), Version: cleanVersion(p.GetVersion())}
 }

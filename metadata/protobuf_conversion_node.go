@@ -137,7 +137,7 @@ func (d *decoder) node(p *pb.Node) Node {
 		Used: block.ByteCount(p.GetUsed()), Live: block.ByteCount(p.GetLive()), Log: block.ByteCount(p.GetLog()),
 		Damaged: p.GetDamaged(), Health: diskHealthFromPB(p.GetHealth()), Maintenance: time.Duration(p.GetMaintenanceNs()),
 		Machine: p.GetMachine(), GivenUp: p.GetGivenUp(), Departed: int(p.GetDeparted()), Trashed: int(p.GetTrashed()), Unreachable: p.GetUnreachable(),
-		Version: p.GetVersion(),
+		Version: cleanVersion(p.GetVersion()),
 	}
 }
 

@@ -5,13 +5,17 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/sextantdisk/sextant/internal/release"
 )
 
 // maxVersion limits the program version that a daemon reports, in bytes.
 const maxVersion = 64
 
 // cleanVersion makes a version fit to send and display. A bad one is no reason to refuse a report.
-func cleanVersion(version string) string { return printable(truncated(version, maxVersion)) }
+func cleanVersion(version string) string {
+	return release.Number(printable(truncated(version, maxVersion)))
+}
 
 // AllGateways returns st.Gateways, followed by the gateways that serve a client but are too old to
 // send reports. Only the IDs of those are known.

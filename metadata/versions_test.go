@@ -19,3 +19,15 @@ func TestH37UpgradeCountsRunningDaemons(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestH37ReleasesAreShownByNumber(t *testing.T) {
+	const released = "v0.0.0-20261228084454-f459b8a13a3b"
+	if got := cleanVersion(released); got != "v0.3.0" {
+		t.Errorf("%s is shown as %q", released, got)
+	}
+	for _, other := range []string{"", "v0.4.0", released + "+dirty", "v0.0.0-20261228084454-0123456789ab"} {
+		if got := cleanVersion(other); got != other {
+			t.Errorf("%q is shown as %q", other, got)
+		}
+	}
+}

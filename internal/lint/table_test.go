@@ -94,6 +94,7 @@ var table = map[string]limits{
 	"internal/seeds":           {level: 0, third: []string{"pgregory.net/rapid"}},
 	"internal/slab":            {level: 0, third: []string{unixPath}},
 	"internal/sliceutil":       {level: 0, pure: true},
+	"internal/release":         {level: 0},
 	"internal/suggest":         {level: 0, third: []string{"github.com/xrash/smetrics"}},
 	"internal/takeover":        {level: 0, noFiles: true, noClock: true},
 	"internal/testutil":        {level: 0},
