@@ -142,6 +142,7 @@ func commandGroups() []commandGroup {
 func installDefaults(commands []*cli.Command) {
 	for _, c := range commands {
 		c.OnUsageError = onUsageError
+		c.HideHelpCommand = c.ArgsUsage != "" // "h" and "help" are valid names of volumes and nodes
 		if len(c.Subcommands) == 0 {
 			c.Before, c.Action, c.BashComplete = prepareFlags, withDefaultJSON(c.Action), completeFlags
 			c.CustomHelpTemplate = helpTemplate(c, nil)

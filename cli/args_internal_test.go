@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/urfave/cli/v2"
 )
 
 // TestNormalizeArgs checks how typed command lines are rewritten for urfave/cli.
@@ -98,5 +100,23 @@ func TestMisspelledVariables(t *testing.T) {
 	}
 	if want := []string{"SEXTANT_ZONE?", "SEXTANT_METADATA?", "SEXTANT_PG_SIZE?", "SEXTANT_ZONE?", "SEXTANT_LOG_LEVEL?"}; !slices.Equal(suggestion, want) {
 		t.Errorf("%q, want %q", found, want)
+	}
+}
+
+func TestHelpIsAnOrdinaryArgument(t *testing.T) {
+	for path, command := range commandsByPath() {
+		if command.ArgsUsage == "" {
+			continue
+		}
+		for _, name := range []string{"h", "help"} {
+			app := newApp("", io.Discard, io.Discard)
+			args := normalizeArgs(app, strings.Fields("sextant "+path+" "+name))
+			var got string
+			leaf, _ := leafCommand(app, args)
+			leaf.Action = func(c *cli.Context) error { got = c.Args().First(); return nil }
+			if err := app.RunContext(t.Context(), args); err != nil || got != name {
+				t.Errorf("sextant %s %s: the command got the argument %q (%v)", path, name, got, err)
+			}
+		}
 	}
 }
