@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -79,10 +80,15 @@ func TestScriptRefusesMistakes(t *testing.T) {
 
 	b.fails(on(host2, "sh")+" < hosts/host1/enable.sh", "does not have the address")
 	b.run("head -n -1 hosts/host1/enable.sh | " + on(host1, "sh"))
+	b.run(on(host2, "(echo LABEL=1 /srv/disk1 ext4 defaults; echo LABEL=2 /srv/disk2 ext4 noatime,nofail) > /etc/fstab"))
 	b.run(on(host1, "umount /srv/disk1 /srv/disk2"))
 	b.run(on(host2, "touch /srv/disk2/photos"))
 	b.run(on(host3, "touch /etc/sextant/m1.toml"))
-	b.fails(deploy, "/srv/disk1 shares a file system with /srv/disk2", "/srv/disk2 is not empty", "m1.toml was not written by a plan")
+	out := b.expect(false, deploy, []string{"/srv/disk1 shares a file system with /srv/disk2", "/srv/disk2 is not empty",
+		"m1.toml was not written by a plan", "add nofail to the options of /srv/disk1"})
+	if n := strings.Count(out, "add nofail"); n != 1 {
+		t.Errorf("%d warnings about nofail, want 1", n)
+	}
 	for _, h := range b.machines {
 		b.run(on(h, "[ ! -e /etc/sextant/plan-id ]"))
 	}
