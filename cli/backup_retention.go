@@ -44,7 +44,7 @@ func keepValue(c *cli.Context) (keep metadata.Retention, err error) {
 }
 
 // confirmRetention looks up a volume whose retention is to become keep, or to stay if that is nil. If
-// restore points may be dropped, it warns, and asks on a terminal: gateways begin to drop them at once.
+// restore points may be dropped, it warns, and may ask (L20): gateways begin to drop them at once.
 func confirmRetention(ctx context.Context, c *cli.Context, m *metadata.Client, nameOrID string, keep *metadata.Retention) (volumeRef, error) {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()

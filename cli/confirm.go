@@ -4,12 +4,10 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sys/unix"
 
 	"github.com/sextantdisk/sextant/internal/block"
 )
@@ -19,17 +17,12 @@ var errDeclined = errors.New("not confirmed")
 
 // yesFlag returns the flag of a command that calls confirmDeletion.
 func yesFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "yes", Usage: "do not ask before deleting permanently; only a command on a terminal asks"}
+	return &cli.BoolFlag{Name: "yes", Usage: "do not ask before deleting permanently; only a command typed at an interactive shell asks"}
 }
 
-// asksFirst reports whether a permanent deletion needs confirmation (L20). A background job does
-// not ask, because reading from the terminal would suspend it.
+// asksFirst reports whether a permanent deletion needs confirmation (L20).
 func asksFirst(c *cli.Context) bool {
-	if c.Bool("yes") || !isTerminal(os.Stdin) || !isTerminal(c.App.ErrWriter) {
-		return false
-	}
-	foreground, err := unix.IoctlGetUint32(int(os.Stdin.Fd()), unix.TIOCGPGRP)
-	return err != nil || int(foreground) == unix.Getpgrp()
+	return !c.Bool("yes") && isTerminal(c.App.ErrWriter) && typedAtShell()
 }
 
 // confirmDeletion asks whether to delete what, such as "volume db", if asksFirst is true. The user

@@ -16,23 +16,72 @@ import (
 	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
-// answerLate runs a command on a terminal, calls meanwhile once it has asked, and then answers yes.
-func answerLate(t *testing.T, line string, meanwhile func()) (stderr string, err error) {
+// typeAtShell starts an interactive shell on a new terminal, and types line. The shell exits with the
+// line's status.
+func typeAtShell(t *testing.T, line string, env ...string) (user *os.File, shell *exec.Cmd) {
 	t.Helper()
-	user, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	testutil.Must(t, err)
-	defer user.Close()
-	testutil.Must(t, unix.IoctlSetPointerInt(int(user.Fd()), unix.TIOCSPTLCK, 0))
-	n, err := unix.IoctlGetUint32(int(user.Fd()), unix.TIOCGPTN)
-	testutil.Must(t, err)
-	tty, err := os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|unix.O_NOCTTY, 0)
+	user, tty, err := openTerminal()
 	testutil.Must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*testutil.Patience())
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "sextant", strings.Fields(line)...)
-	cmd.Stdin, cmd.Stderr = tty, tty
-	testutil.Must(t, cmd.Start())
+	t.Cleanup(func() { cancel(); user.Close() })
+	shell = exec.CommandContext(ctx, "sh", "-i")
+	shell.Env = append([]string{"PATH=" + os.Getenv("PATH"), "GORACE=" + os.Getenv("GORACE"), "PS1=", "HISTFILE=", "TERM=dumb"}, env...)
+	shell.Stdin, shell.Stderr = tty, tty
+	shell.SysProcAttr = &unix.SysProcAttr{Setsid: true, Setctty: true}
+	testutil.Must(t, shell.Start())
 	testutil.Must(t, tty.Close())
+	_, err = user.WriteString(line + "; exit\n")
+	testutil.Must(t, err)
+	return user, shell
+}
+
+// fakeSudo runs its arguments as the terminal's foreground job, as sudo does, but with no privileges.
+func fakeSudo() {
+	cmd := exec.Command(os.Args[1], os.Args[2:]...)
+	cmd.Stdin, cmd.Stderr, cmd.SysProcAttr = os.Stdin, os.Stderr, &unix.SysProcAttr{Foreground: true}
+	if err := cmd.Run(); err != nil {
+		panic(err)
+	}
+}
+
+func TestL20OnlyTypedCommandsAsk(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Options{})
+	cluster := "SEXTANT_METADATA=" + c.Metadata[0]
+	sextant := sextantIn(t, t.TempDir(), cluster)
+	for i, tc := range []struct {
+		name, line string
+		asks       bool
+	}{
+		{"typed", `$DELETE`, true},
+		{"typed with --yes", `$DELETE --yes`, false},
+		{"typed with sudo", `sudo $DELETE`, true},
+		{"background job", `$DELETE & wait $!`, false},
+		{"session leader, as under ssh -t", `exec $DELETE`, false},
+		{"script", `sh -c '$DELETE; exit'`, false},
+		{"script under ssh -t", `exec sh -c '$DELETE; exit'`, false},
+		{"script with sudo", `sh -c 'sudo $DELETE; exit'`, false},
+	} {
+		volume := fmt.Sprint("v", i)
+		sextant("volume", "create", volume, "--size", "1MiB")
+		user, shell := typeAtShell(t, tc.line, cluster, "DELETE=sextant volume delete --now "+volume)
+		screen, err := bufio.NewReader(user).ReadString('?')
+		asked := err == nil
+		if asked {
+			_, err = user.WriteString("y\n")
+			testutil.Must(t, err)
+		}
+		if err := shell.Wait(); err != nil || asked != tc.asks {
+			t.Fatalf("%s: asked is %t, want %t (%v):\n%s", tc.name, asked, tc.asks, err, screen)
+		}
+		sextant("volume", "create", volume, "--size", "2MiB") // the name is free again
+	}
+}
+
+// answerLate types a command, calls meanwhile once it has asked, and then answers yes.
+func answerLate(t *testing.T, line string, meanwhile func()) (stderr string, err error) {
+	t.Helper()
+	user, cmd := typeAtShell(t, "sextant "+line)
 	screen := bufio.NewReader(user)
 	if text, err := screen.ReadString('?'); err != nil {
 		t.Fatalf("sextant %s did not ask: %s", line, text)

@@ -46,7 +46,14 @@ func (c leakCheckedMain) Run() int {
 func TestMain(m *testing.M) {
 	cli.CheckOutputs()
 	testscript.Main(leakCheckedMain{m}, map[string]func(){
-		"sextant": func() { os.Exit(cli.Main("v-test", os.Args, os.Stdout, os.Stderr)) },
+		"sudo": fakeSudo,
+		"sextant": func() {
+			run := func() int { return cli.Main("v-test", os.Args, os.Stdout, os.Stderr) }
+			if os.Getenv(terminalVariable) != "" {
+				os.Exit(onTerminal(run))
+			}
+			os.Exit(run())
+		},
 	})
 }
 

@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"fmt"
 	"io"
 	"math"
 	"os"
 
+	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 )
 
@@ -32,4 +34,31 @@ func terminalSize(w io.Writer) (width, height int) {
 		}
 	}
 	return math.MaxInt32, math.MaxInt32
+}
+
+// typedAtShell reports whether an interactive shell started this process as its foreground job, with
+// the terminal as standard input (L20).
+func typedAtShell() bool {
+	foreground, err := unix.IoctlGetUint32(int(os.Stdin.Fd()), unix.TIOCGPGRP)
+	if err != nil || int(foreground) != unix.Getpgrp() {
+		return false
+	}
+	pid := outermostSudo()
+	group, groupErr := unix.Getpgid(pid)
+	session, sessionErr := unix.Getsid(pid)
+	return groupErr == nil && sessionErr == nil && group == pid && session != pid
+}
+
+// outermostSudo returns the ID of the sudo process that runs this one, or else this process's own.
+// sudo makes its command the foreground job of a new terminal, even when a script calls it.
+func outermostSudo() int {
+	pid, parent := os.Getpid(), os.Getppid()
+	for {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", parent)) // a hidden parent does not count as sudo
+		var sudo int
+		if _, err := fmt.Sscanf(string(stat), "%d (sudo) %s %d", &sudo, new(string), &parent); err != nil {
+			return pid
+		}
+		pid = sudo
+	}
 }
