@@ -36,8 +36,13 @@ import (
 // (clients), foreign (a server and a client of another CA), and ending (a server whose certificate
 // expires soon).
 func TestScripts(t *testing.T) {
-	certs := certificates(t)
 	files, path := scripts(t)
+	runScripts(t, files, path)
+}
+
+// runScripts runs files with path as their PATH, and with the NAME=VALUE pairs of env.
+func runScripts(t *testing.T, files []string, path string, env ...string) {
+	certs := certificates(t)
 	testscript.Run(t, testscript.Params{
 		Files:               files,
 		RequireExplicitExec: true,
@@ -50,6 +55,7 @@ func TestScripts(t *testing.T) {
 			if other := os.Getenv(cluster.BinaryEnv); other != "" {
 				binary = other
 			}
+			e.Vars = append(e.Vars, env...)
 			e.Setenv("PATH", path)
 			if race := os.Getenv("GORACE"); race != "" {
 				e.Setenv("GORACE", race)
