@@ -13,9 +13,10 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/release"
 )
 
-// releasedCommit is the release whose daemons this build must interoperate with.
+// releasedCommit is v0.1.0, the oldest release whose daemons this build must interoperate with.
 const releasedCommit = "e4c845d"
 
 func buildReleased(t *testing.T) string {
@@ -25,19 +26,54 @@ func buildReleased(t *testing.T) string {
 
 var buildCommit, install = cluster.BuildCommit, cluster.Install
 
-// TestRollingUpgrade upgrades the released build to this one, a daemon at a time as
-// docs/operating/upgrade.md describes, under load from a client that always has a gateway. It then
-// cuts power to the whole cluster. No acknowledged write may be lost, and no request may wait for
-// longer than one daemon's restart.
-//
-// The cluster version is raised once the first segment daemon is upgraded. Each of the others takes
-// at least 3 s, because released daemons do not announce a clean shutdown. By the end, the first
-// daemon and the metadata leader have therefore run all their ten-second tasks. The test then tries
-// the released build again, which must refuse the data directories without harming them.
+// TestRollingUpgrade upgrades from v0.1.0, whose segment daemons take at least 3 s each because they
+// do not announce a clean shutdown. By the end, the first daemon and the metadata leader have
+// therefore run all their ten-second tasks. The test then tries v0.1.0 again, which must refuse the
+// data directories without harming them.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	program := filepath.Join(t.TempDir(), "sextant")
-	install(t, buildReleased(t), program)
+	c, tester := upgradeAndCrash(t, filepath.Join(t.TempDir(), "sextant"), buildReleased(t), "an older release")
+	for i := range 4 { // more than the volume can afford to lose
+		former := exec.CommandContext(t.Context(), buildReleased(t), "segment", "--data", c.DataDir(c.Segments[i]), "--zone", c.Zone(i), "--listen", "127.0.0.1:0")
+		if out, err := former.CombinedOutput(); err == nil || !strings.Contains(string(out), "segment configuration has format 2") {
+			t.Errorf("the released binary on a directory with segment descriptors: %v\n%s", err, out)
+		}
+	}
+	if err := c.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wantServed(t, tester)
+}
+
+// TestRollingUpgradeFromLastRelease also downgrades again, which works because no format has changed.
+func TestRollingUpgradeFromLastRelease(t *testing.T) {
+	t.Parallel()
+	program, old := filepath.Join(t.TempDir(), "sextant"), buildCommit(t, release.Last().Commit)
+	c, tester := upgradeAndCrash(t, program, old, release.Last().Version)
+	for _, daemons := range []string{cluster.Build(t), old} {
+		install(t, daemons, program)
+		if err := c.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		wantServed(t, tester)
+		install(t, old, program) // the released commands must work with either
+		if _, err := c.Sextant(t.Context(), "status", "--wait", "healthy", "--timeout", "1m"); err != nil {
+			t.Fatal(err)
+		}
+		c.KillAll()
+		tester.ServerDied()
+	}
+}
+
+// upgradeAndCrash installs the binary old as program, and starts a cluster. It upgrades that to this
+// build, a daemon at a time as docs/operating/upgrade.md describes, under load from a client that
+// always has a gateway. It then kills the whole cluster. No acknowledged write may be lost, and no
+// request may wait for longer than one daemon's restart.
+//
+// The cluster version is raised once the first segment daemon is upgraded. At that time, status must
+// show the old daemons' version as shown.
+func upgradeAndCrash(t *testing.T, program, old, shown string) (*cluster.Cluster, *stamp.Tester) {
+	install(t, old, program)
 	c := cluster.Start(t, cluster.Options{Binary: program, Metadata: 3, Gateways: 2, Extra: rollingLogs()})
 	mustCreateSized(t, c, "v", "64MiB", "16MiB")
 	tester, err := stamp.New(stamp.Config{URI: c.URI(0, "v"), Writer: 1, Seed: 1, Blocks: 8192, MaxBlocks: 32, Pace: restartRate})
@@ -64,7 +100,7 @@ func TestRollingUpgrade(t *testing.T) {
 		if d == c.Segments[0] {
 			await(t, time.Minute, "shown as an upgrade", func() bool {
 				out, _ := c.Sextant(t.Context(), "status")
-				return strings.Contains(string(out), " daemons, 4 run ") && strings.Contains(string(out), " run an older release.")
+				return strings.Contains(string(out), " daemons, 4 run ") && strings.Contains(string(out), " run "+shown+".")
 			})
 			if _, err := c.Sextant(t.Context(), "cluster", "upgrade"); err != nil {
 				t.Fatal(err)
@@ -99,14 +135,5 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	tester.ServerDied()
-	for i := range 4 { // more than the volume can afford to lose
-		former := exec.CommandContext(t.Context(), buildReleased(t), "segment", "--data", c.DataDir(c.Segments[i]), "--zone", c.Zone(i), "--listen", "127.0.0.1:0")
-		if out, err := former.CombinedOutput(); err == nil || !strings.Contains(string(out), "segment configuration has format 2") {
-			t.Errorf("the released binary on a directory with segment descriptors: %v\n%s", err, out)
-		}
-	}
-	if err := c.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	wantServed(t, tester)
+	return c, tester
 }

@@ -5,14 +5,18 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/sextantdisk/sextant/internal/release"
 )
 
 // BuildCommit builds the program of a commit from the repository's history, once for this tree,
-// and returns its path.
+// and returns its path. commit may also be a released version, such as v0.2.0.
 func BuildCommit(tb testing.TB, commit string) string {
 	tb.Helper()
+	commit = release.Commit(commit)
 	root, err := ModuleRoot()
 	if err != nil {
 		tb.Fatal(err)
@@ -28,17 +32,22 @@ func BuildCommit(tb testing.TB, commit string) string {
 	}
 	source := tb.TempDir()
 	archive := filepath.Join(source, "source.tar")
-	for _, step := range [][]string{
-		{root, "git", "archive", "-o", archive, commit},
-		{source, "tar", "-xf", archive},
-		{source, "go", "build", "-o", path + ".new", "."},
-	} {
-		cmd := exec.CommandContext(tb.Context(), step[1], step[2:]...)
-		cmd.Dir = step[0]
-		if out, err := cmd.CombinedOutput(); err != nil {
-			tb.Fatalf("building commit %s (a shallow clone lacks it: git fetch --unshallow): %q: %v\n%s", commit, step[1:], err, out)
+	run := func(dir string, args ...string) string {
+		cmd := exec.CommandContext(tb.Context(), args[0], args[1:]...)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "TZ=UTC")
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			tb.Fatalf("building commit %s (a shallow clone lacks it: git fetch --unshallow): %q: %v\n%s", commit, args, err, out)
 		}
+		return strings.TrimSpace(string(out))
 	}
+	run(root, "git", "archive", "-o", archive, commit)
+	run(source, "tar", "-xf", archive)
+	var version string
+	if _, err := os.Stat(filepath.Join(source, "VERSION")); err != nil { // in a clone, Go would derive this pseudo-version
+		version = run(root, "git", "log", "-1", "--abbrev=12", "--date=format-local:%Y%m%d%H%M%S", "--format=v0.0.0-%cd-%h", commit)
+	}
+	run(source, "go", "build", "-ldflags=-X main.version="+version, "-o", path+".new", ".")
 	if err := os.Rename(path+".new", path); err != nil {
 		tb.Fatal(err)
 	}

@@ -20,17 +20,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/sextantdisk/sextant/internal/release"
 )
 
-// This file checks that programs written against the last release still compile.
+// This file checks that programs written against earlier releases still compile.
 //
 // It follows the rules of golang.org/x/exp/cmd/apidiff. That tool compares one package at a time,
 // and matches the types of other packages by name. It therefore rejects a type that moved behind
 // an alias, and never looks at its fields and methods, or at those of an internal type that the
 // API exposes. This check follows every type that the API reaches, wherever it is declared.
-
-// lastRelease is the commit whose API must keep working.
-const lastRelease = "7f5571e6"
 
 // versionConstants may change their value: each is the newest version of a format or protocol.
 var versionConstants = []string{"metadata.Level", "metadata/state.Version", "wire.NewestLevel"}
@@ -309,14 +308,18 @@ func memberNames(t types.Type, seen map[types.Type]bool) (names []string) {
 }
 
 func TestTreeAPI(t *testing.T) {
-	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", lastRelease).Run(); err != nil {
-		t.Fatalf("commit %s is missing (%v): this check needs the repository's history; run git fetch --unshallow", lastRelease, err)
+	for _, r := range release.Earlier()[1:] { // v0.2.0 changed nbd.Backend (docs/reference/go-api.md)
+		t.Run(r.Version, func(t *testing.T) {
+			if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", r.Commit).Run(); err != nil {
+				t.Fatalf("commit %s is missing (%v): this check needs the repository's history; run git fetch --unshallow", r.Commit, err)
+			}
+			dir := t.TempDir()
+			archive := filepath.Join(dir, "release.tar")
+			run(t, "git", "archive", "-o", archive, r.Commit, "*.go", ":!*_test.go")
+			run(t, "tar", "-xf", archive, "-C", dir)
+			report(t, checkAPI(t, dir, root))
+		})
 	}
-	dir := t.TempDir()
-	archive := filepath.Join(dir, "release.tar")
-	run(t, "git", "archive", "-o", archive, lastRelease, "*.go", ":!*_test.go")
-	run(t, "tar", "-xf", archive, "-C", dir)
-	report(t, checkAPI(t, dir, root))
 }
 
 func TestRuleAPI(t *testing.T) {
