@@ -14,7 +14,7 @@ export TEST_TIMEOUT ?= 20m
 # Tests of daemons mostly wait, so more of them run in parallel than there are CPUs.
 export PARALLEL ?= 6
 
-# Go derives the version from the commit and its tag, unless VERSION is set. That fails without git.
+# The variable VERSION overrides the file VERSION. Go records the commit too, which fails without git.
 VERSION    ?=
 BUILDFLAGS := -buildvcs=$(if $(shell git rev-parse HEAD 2>/dev/null),true,false) -ldflags '$(if $(VERSION),-X main.version=$(VERSION))'
 
@@ -36,7 +36,7 @@ install: build ## install the package's files under DESTDIR; without DESTDIR, al
 	scripts/install-files bin/sextant $(DESTDIR)
 	$(if $(DESTDIR),,deploy/package/postinstall)
 
-release: ## build dist/ for ARCHS (amd64 arm64): a static binary, a .deb, an .rpm, the chart, the image (unless IMAGE=no) and SHA256SUMS; set VERSION=v1.2.3 unless the commit has a tag
+release: ## build dist/ for ARCHS (amd64 arm64): a static binary, a .deb, an .rpm, the chart, the image (unless IMAGE=no) and SHA256SUMS; VERSION=v1.2.3 overrides the version
 	@VERSION=$(VERSION) scripts/release "$$(scripts/tool nfpm)"
 
 run: ## build, start a development cluster in one process, and print how to attach to it

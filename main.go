@@ -2,15 +2,21 @@
 package main
 
 import (
+	"cmp"
+	_ "embed"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/sextantdisk/sextant/cli"
 	"github.com/sextantdisk/sextant/internal/timerslack"
 )
 
-// version may be set at build time.
+//go:embed VERSION
+var versionFile string
+
+// version overrides versionFile if the build sets it.
 var version string
 
 // slack is the kernel timer slack for each daemon's command. It bounds how late Go's sysmon thread
@@ -26,5 +32,5 @@ func main() {
 			fmt.Fprintln(os.Stderr, "sextant:", err) // not fatal; the daemon is only slower
 		}
 	}
-	os.Exit(cli.Main(cli.Version(version), os.Args, os.Stdout, os.Stderr))
+	os.Exit(cli.Main(cmp.Or(version, strings.TrimSpace(versionFile)), os.Args, os.Stdout, os.Stderr))
 }

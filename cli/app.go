@@ -199,8 +199,8 @@ func unknownCommand(c *cli.Context) error {
 	return usagef(c, "missing command")
 }
 
-// Version returns the program's version: the argument, if the build has set it, or else the module
-// version, which Go derives from the tag or commit.
+// Version returns the version of a program that embeds Main: the argument, if it is set, or else the
+// module version, which Go derives from the tag or commit.
 func Version(given string) string {
 	info, _ := debug.ReadBuildInfo()
 	return resolveVersion(given, info)
@@ -218,6 +218,24 @@ func resolveVersion(given string, info *debug.BuildInfo) string {
 
 type programVersionJSON struct {
 	Version string `json:"version"`
+	Commit  string `json:"commit,omitempty"`
+}
+
+// buildCommit returns the commit that the program was built from, or "" if it was built without git.
+func buildCommit() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return ""
+	}
+	var commit, dirty string
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			commit = s.Value
+		} else if s.Key == "vcs.modified" && s.Value == "true" {
+			dirty = "+dirty"
+		}
+	}
+	return commit + dirty
 }
 
 func versionCommand() *cli.Command {
@@ -226,15 +244,15 @@ func versionCommand() *cli.Command {
 	return &cli.Command{
 		Name: "version", Usage: "print the version of this program",
 		Description: describe(`
-			Prints the release or commit that this binary was built from. For the cluster version, which is
-			the metadata format in use, run 'sextant cluster show'.`,
+			Prints the version number. JSON output also has the commit that this binary was built from. For the
+			cluster version, which is the metadata format in use, run 'sextant cluster show'.`,
 			"sextant version"),
 		Flags: []cli.Flag{output},
 		Action: func(c *cli.Context) error {
 			if err := checkOutputFormat(c); err != nil {
 				return err
 			}
-			return printResult(c, programVersionJSON{c.App.Version}, func(w *tabwriter.Writer) { printRow(w, "sextant "+c.App.Version) })
+			return printResult(c, programVersionJSON{c.App.Version, buildCommit()}, func(w *tabwriter.Writer) { printRow(w, "sextant "+c.App.Version) })
 		},
 	}
 }
