@@ -20,12 +20,10 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/release"
 )
 
 var releasedWrite = flag.String("released.write", "", "TestReleasedFolders writes the archive of this commit, and tests nothing")
-
-// releases are the commits that were released, oldest first.
-var releases = []string{releasedCommit, "7f5571e6"}
 
 // releasedArchive returns the path of an archive with the data directories of a metadata member and
 // six segment daemons, as written by a release. The logs span several files, one copy lags, and all
@@ -64,8 +62,8 @@ func TestReleasedFolders(t *testing.T) {
 		writeReleased(t, *releasedWrite)
 		return
 	}
-	for _, commit := range releases {
-		t.Run(commit, func(t *testing.T) { openReleased(t, commit) })
+	for _, r := range release.Earlier() {
+		t.Run(r.Version, func(t *testing.T) { openReleased(t, r.Commit) })
 	}
 }
 
