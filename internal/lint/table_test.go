@@ -196,6 +196,7 @@ var table = map[string]limits{
 	"internal/backup/historycheck":   {level: 3, noFiles: true, noClock: true},
 	"internal/backup/compactjob":     {level: 3, noFiles: true, noClock: true},
 	"internal/backup/mirror":         {level: 3, noFiles: true, noClock: true, third: []string{syncPath}},
+	"internal/backup/foreign":        {level: 3, noFiles: true, noClock: true, third: []string{syncPath}},
 	"internal/backup/purge":          {level: 3, noFiles: true, noClock: true, third: []string{syncPath}},
 	"internal/backup/serve":          {level: 3, noFiles: true, noClock: true},
 	"internal/backup/restore":        {level: 3, noFiles: true, noClock: true, third: []string{syncPath}},

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/foreign"
 	"github.com/sextantdisk/sextant/internal/backup/historycheck"
 	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/record"
@@ -96,6 +97,7 @@ type Agent struct {
 	state   clusterState
 	tasks   taskRunner
 	origins originSet
+	foreign foreign.Index
 	health  storeMonitor
 
 	// working runs the tasks, and polling the polls of the metadata leader. polling is stopped last,

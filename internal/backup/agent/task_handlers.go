@@ -82,12 +82,13 @@ func (a *Agent) runTask(ctx context.Context, t record.Task, c record.Cluster, vo
 	case record.TaskUpload:
 		err = a.uploadTask(ctx, s, t, volumes)
 	case record.TaskCompact:
-		env := compactjob.Env{Records: a.records, Confirm: a.gate.Recheck, Store: s, Bulk: a.bulk, Waits: p.Waits, Logger: a.log}
+		env := compactjob.Env{Records: a.records, Confirm: a.gate.Recheck, Store: s, Bulk: a.bulk, Foreign: &a.foreign, Waits: p.Waits, Logger: a.log}
 		env.SpareKeep = func() retention.Policy { return p.Keep }
 		err = compactjob.Detached(ctx, env, t.Volume, record.Writer(max(1, a.cfg.Uplink.Rand())))
 	case record.TaskDelete:
 		publish := func(ctx context.Context) error { return catalog.Publish(ctx, a.records, s, c.Generation) }
-		if _, err = purge.Backup(ctx, purge.Env{Records: a.records, Gate: a.gate, Store: s, Publish: publish}, t.Volume, record.Automatic); err == nil {
+		env := purge.Env{Records: a.records, Gate: a.gate, Store: s, Foreign: &a.foreign, Publish: publish}
+		if _, err = purge.Backup(ctx, env, t.Volume, record.Automatic); err == nil {
 			a.log.Info("deleted the backup of a volume", "volume", t.Name, "id", t.Volume)
 		}
 	default:

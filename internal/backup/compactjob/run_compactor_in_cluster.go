@@ -10,6 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/client"
 	"github.com/sextantdisk/sextant/internal/backup/compactor"
 	"github.com/sextantdisk/sextant/internal/backup/expiry"
+	"github.com/sextantdisk/sextant/internal/backup/foreign"
 	"github.com/sextantdisk/sextant/internal/backup/historycheck"
 	"github.com/sextantdisk/sextant/internal/backup/packread"
 	"github.com/sextantdisk/sextant/internal/backup/record"
@@ -49,6 +50,8 @@ type Authority struct {
 	// seen and cluster are the volume's and the cluster's backup state as Terms last read them.
 	seen    record.Record
 	cluster record.Cluster
+	// dependents are other clusters' backups that need this one. The record may lack their pins (K62).
+	dependents []foreign.Dependent
 }
 
 // Terms returns the retention rules for the volume's backup. Unlike Confirm, it does not test
@@ -78,13 +81,21 @@ func (a *Authority) Terms(ctx context.Context) (expiry.Terms, error) {
 	policy = cmp.Or(policy, retention.DefaultPolicy)
 	// Until a reset has marked another cluster's restore points, they would seem to supersede ours (K39).
 	hold := !c.Adopted && !mutant.On(mutant.ExpireBeforePinsRebuilt) || r.Claimed && r.Repair().Reset
-	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Pins: client.Pins(&r), Hold: hold}, nil
+	pins := client.Pins(&r)
+	for _, d := range a.dependents {
+		if d.Point.Number == 0 {
+			hold = true
+		} else {
+			pins = append(pins, d.Point)
+		}
+	}
+	return expiry.Terms{Date: c.Date, Policy: policy, Day: c.Day(), Recorded: true, Head: client.NameOf(r.Head.Pack), Pins: pins, Hold: hold}, nil
 }
 
 // Floor implements expiry.Authority.
 func (a *Authority) Floor(ctx context.Context, upTo pack.Moment) ([]pack.MomentNumber, error) {
 	if upTo.Number == 0 {
-		return a.seen.Pinned(), nil
+		return a.pinned(&a.seen), nil
 	}
 	if _, err := a.Gate(ctx, a.Store); err != nil {
 		return nil, err
@@ -93,7 +104,15 @@ func (a *Authority) Floor(ctx context.Context, upTo pack.Moment) ([]pack.MomentN
 	if errors.Is(err, block.Held) { // an unreadable backup may pin points here, so drop none, but keep compacting
 		err = block.Errorf(block.Behind, "%v", err)
 	}
-	return r.Pinned(), err
+	return a.pinned(&r), err
+}
+
+func (a *Authority) pinned(r *record.Record) []pack.MomentNumber {
+	all := r.Pinned()
+	for _, d := range a.dependents {
+		all = append(all, d.Point.Number)
+	}
+	return all
 }
 
 // Confirm implements expiry.Authority.
@@ -129,6 +148,7 @@ type Env struct {
 	Confirm func(context.Context, objstore.Store) (record.Cluster, error)
 	Store   objstore.Store
 	Bulk    *packread.Reader // may be nil
+	Foreign *foreign.Index   // may be nil
 	// Waits limits the uploaded data that may await compaction: 1 GiB by default, less in small
 	// stores.
 	Waits block.ByteCount
@@ -156,6 +176,9 @@ func Detached(ctx context.Context, env Env, id block.VolumeID, writer record.Wri
 		Report: func(ctx context.Context, s objstore.Store, faults []view.Fault) error {
 			return historycheck.Report(ctx, env.Records, s, faults)
 		},
+	}
+	if a.dependents, err = env.Foreign.Dependents(ctx, env.Store, cluster, id); err != nil {
+		return err
 	}
 	c := compactor.New(compactor.Config{
 		Volume: view.Volume{Store: env.Store, Cluster: cluster.ID, ID: id}, Epoch: r.Epoch, Writer: pack.Writer(writer),

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/foreign"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
@@ -165,7 +166,11 @@ func (x *inspection) history(ctx context.Context) (h *view.History, err error) {
 		return nil, err
 	}
 	x.found.Name = h.Name()
-	for _, o := range h.Origins() {
+	origins, err := foreign.Follow(ctx, x.at.Store, x.at.Cluster, h.Origins())
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range origins {
 		x.found.Origins = append(x.found.Origins,
 			record.Origin{Cluster: o.Cluster, Volume: o.Volume, Point: record.Point{Number: o.Moment, Time: o.Time, LSN: o.LSN}})
 	}

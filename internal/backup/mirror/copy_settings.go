@@ -22,7 +22,7 @@ func (v *volume) copySettings(ctx context.Context) error {
 	if newest != nil {
 		// A record that announces the deletion of the backup makes restore-cluster skip the volume.
 		r := &newest.Value
-		if v.erased = r.Erased && r.Deleted; r.Erased && (!r.Deleted || len(v.has) == 0) {
+		if v.erased = r.Erased && r.Deleted; r.Erased && (!r.Deleted || len(v.has) == 0 && v.skipped()) {
 			return nil
 		}
 	}

@@ -85,6 +85,10 @@ func (v *volume) retired() bool {
 	return s.Deleted || s.Excluded || v.entry == nil && v.catalog != nil && s.Revision <= v.catalog.Value.Revision
 }
 
+// skipped reports whether the volume's data is left out of the copy. A backup that is marked for
+// deletion stays in the source while another cluster's backup needs it, and must then be copied (K62).
+func (v *volume) skipped() bool { return v.erased && len(v.wanted) == 0 }
+
 // load reads what the copy has of the volume.
 func (v *volume) load(ctx context.Context) (err error) {
 	if err := v.loadHistory(ctx); err != nil {
@@ -176,6 +180,9 @@ func (v *volume) update(ctx context.Context) error {
 	if v.warning != nil && !v.retired() {
 		v.done, v.warning = nil, nil
 	}
+	if v.erased && !v.skipped() {
+		v.done = nil
+	}
 	var settingsErr, err error
 	if v.changed(false) {
 		// Data without an access list would be restored for all clients.
@@ -184,13 +191,13 @@ func (v *volume) update(ctx context.Context) error {
 		}
 	}
 	current := true
-	if v.changed(true) && !v.erased {
+	if v.changed(true) && !v.skipped() {
 		current, err = v.copyHistory(ctx)
 	}
 	if !current || settingsErr != nil {
 		return cmp.Or(err, settingsErr)
 	}
-	if (v.changed(false) || len(v.wanted) > 0) && !v.erased {
+	if (v.changed(false) || len(v.wanted) > 0) && !v.skipped() {
 		if err := v.copyPinned(ctx); err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sextantdisk/sextant/internal/backup/client"
+	"github.com/sextantdisk/sextant/internal/backup/foreign"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/storeowner"
 	"github.com/sextantdisk/sextant/internal/block"
@@ -29,6 +30,7 @@ type Env struct {
 	Records *client.Client
 	Gate    *storeowner.Gate
 	Store   objstore.Store
+	Foreign *foreign.Index // may be nil
 	// Publish writes the changed records to the store (K34).
 	Publish func(ctx context.Context) error
 }
@@ -38,7 +40,8 @@ var errFinished = errors.New("the deletion has finished")
 
 // Backup deletes a volume's backup. It commits the deletion through Raft, notes it in the store,
 // removes the objects, and drops the backup record. If why is record.Automatic, it only resumes a
-// deletion that is already committed. It returns how many objects it removed. Error kinds: any from
+// deletion that is already committed; otherwise the caller has checked that no other cluster's backup
+// needs this one. It returns how many objects it removed. Error kinds: Held, and any from
 // [client.Client.BeginDelete], [storeowner.Gate.Confirm] and the store.
 func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion) (int, error) {
 	c, err := env.Gate.Confirm(ctx, env.Store)
@@ -52,6 +55,13 @@ func Backup(ctx context.Context, env Env, id block.VolumeID, why record.Deletion
 	r, err := env.begin(ctx, c.Generation, id, why)
 	if err != nil {
 		return 0, err
+	}
+	// The leader does not know other clusters' backups, and may have committed the deletion for another
+	// store (K62). A live volume's deletion is always an operator's, and its next backup waits for it.
+	if why == record.Automatic && r.State != record.Live {
+		if err := env.Foreign.CheckUnneeded(ctx, env.Store, c, id); err != nil {
+			return 0, err
+		}
 	}
 	// Record the deletion in the store first. Go on if the store is full, since deleting makes room.
 	if r.Published < r.Revision {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/compactjob"
+	"github.com/sextantdisk/sextant/internal/backup/foreign"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/retention"
 	"github.com/sextantdisk/sextant/internal/backup/storeowner"
@@ -72,9 +73,10 @@ func (c *Client) GC(ctx context.Context, policy retention.Policy, dryRun bool) (
 		return nil, err
 	}
 	var u *dependencies
+	var others foreign.Index
 	for i, b := range volumes {
 		if !all[i].Entire {
-			if err := c.expire(ctx, b, &all[i], policy, dryRun); err != nil {
+			if err := c.expire(ctx, b, &all[i], policy, &others, dryRun); err != nil {
 				failed = append(failed, Failure{b.At.ID, b.Name, err})
 			}
 			continue
@@ -100,12 +102,13 @@ func (c *Client) GC(ctx context.Context, policy retention.Policy, dryRun bool) (
 
 // expire removes the expired data from backup b if that is due, and updates the report *a. An
 // attached volume is left to its gateway.
-func (c *Client) expire(ctx context.Context, b Backup, a *Expiry, policy retention.Policy, dryRun bool) error {
+func (c *Client) expire(ctx context.Context, b Backup, a *Expiry, policy retention.Policy, others *foreign.Index, dryRun bool) error {
 	if dryRun || !a.due {
 		return nil
 	}
 	records := c.records()
 	env := compactjob.Env{Records: records, Confirm: storeowner.NewGate(records, c.Clock).Confirm, Store: c.Store, Logger: slog.New(slog.DiscardHandler)}
+	env.Foreign = others
 	err := compactjob.Detached(ctx, env, b.At.ID, record.Writer(c.random()|1))
 	if errors.Is(err, block.Held) || errors.Is(err, block.Behind) || errors.Is(err, block.Fenced) {
 		return nil
