@@ -91,3 +91,13 @@ func (ld *Leader) CheckEncryptionSupport() error {
 	return block.Errorf(block.Version, "%s cannot store encrypted volumes yet: upgrade first, or use --force to place no new copies there",
 		strings.Join(old, ", "))
 }
+
+// CheckStaysEncrypted refuses to replace an encrypted volume with one that has no keys (E8). The state
+// machine cannot do this, because it must replay the logs of releases that allowed it.
+func CheckStaysEncrypted(replaced *metadata.Volume, keys *metadata.Keys) error {
+	if replaced.Keys == nil || keys != nil {
+		return nil
+	}
+	return block.Errorf(block.Invalid, "volume %s is encrypted, and cannot be replaced with a volume that is not. "+
+		"Roll it back with sextant v0.4.0 or later, which encrypts the restored data", replaced.Name)
+}

@@ -61,6 +61,9 @@ func (ld *Leader) ReplaceVolumes(ctx context.Context, renames []*pb.RenameVolume
 			}
 		}
 		v, former := pair[0], pair[1]
+		if err := CheckStaysEncrypted(&former, v.Keys); err != nil {
+			return err
+		}
 		c.Renames = append(c.Renames, &pb.RenameVolume{
 			Id: metadata.IDToPB(v.ID), Name: r.GetName(), Epoch: uint32(v.Epoch), Former: r.GetFormer(), FormerEpoch: uint32(former.Epoch),
 		})

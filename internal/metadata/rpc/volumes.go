@@ -53,6 +53,11 @@ func (s *Server) CreateVolume(ctx context.Context, req *pb.CreateVolumeRequest) 
 			return nil, err
 		}
 	}
+	if replaced, err := s.leader.Volume(spec.Replaces.String()); err == nil && !spec.Replaces.IsZero() {
+		if err := leader.CheckStaysEncrypted(&replaced, spec.Keys); err != nil { // before any plaintext is written
+			return nil, err
+		}
+	}
 	replaces := req.GetReplaces()
 	if s.fsm.Level() < state.ReplacesLevel {
 		spec.Replaces, replaces = block.VolumeID{}, nil
@@ -136,6 +141,9 @@ func (s *Server) RenameVolume(ctx context.Context, req *pb.RenameVolumeRequest) 
 	var renamed metadata.Volume
 	rename := func(former metadata.Volume) error {
 		return s.leader.WhileDetached(ctx, req.GetVolume(), false, func(v metadata.Volume) error {
+			if err := leader.CheckStaysEncrypted(&former, v.Keys); err != nil {
+				return err
+			}
 			c := &pb.Command{Body: &pb.Command_RenameVolume{RenameVolume: &pb.RenameVolume{
 				Id: metadata.IDToPB(v.ID), Name: req.GetName(), Epoch: uint32(v.Epoch), Former: req.GetFormer(), FormerEpoch: uint32(former.Epoch),
 			}}}
