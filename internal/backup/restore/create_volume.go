@@ -29,6 +29,8 @@ type creation struct {
 	name    string // the name that the user sees; in a rollback spec.Name is temporary
 	cluster block.ClusterID
 	own     bool // the store is the cluster's
+	// encrypts is set if the new volume is encrypted, and the restore point is not.
+	encrypts bool
 	// quorumKnown is set if spec.Quorum is the source volume's, and quorumGiven if the user chose it.
 	quorumKnown, quorumGiven bool
 }
@@ -63,6 +65,11 @@ func (c *Client) create(ctx context.Context, p Point, name string, replaced meta
 // and from being discarded when another gateway takes over the source volume (K24, K32).
 func (cr *creation) mayBeLazy(ctx context.Context, clusterLost bool) (bool, error) {
 	const first = "copying all data before volume %s can be used, because "
+	if cr.encrypts { // nothing authenticates a plaintext origin, and the operator may want to delete it
+		cr.warn("the restore point is not encrypted, but volume %s stays so: its data is copied and encrypted first. "+
+			"The plaintext remains in the backup of volume %v", cr.name, cr.from.At.ID)
+		return false, nil
+	}
 	if !cr.own || cr.data.Depth() >= view.MaxDepth/2 {
 		return false, nil
 	}
@@ -118,6 +125,11 @@ func (c *Client) prepare(ctx context.Context, p Point, name string, replaced met
 	}
 	if cr.spec, err = c.specFor(ctx, id, name, p.Backup, p.Moment, cr.data, replaced); err != nil {
 		return nil, err
+	}
+	if cr.encrypts = cr.spec.Keys == nil && replaced.Keys != nil; cr.encrypts {
+		if err := c.inheritHolders(ctx, &cr.spec, &replaced, false); err != nil {
+			return nil, err
+		}
 	}
 	if !replaced.ID.IsZero() {
 		cr.spec.Replaces, cr.spec.Quorum, cr.spec.Owner = replaced.ID, replaced.Quorum, replaced.Owner
@@ -243,6 +255,10 @@ func (cr *creation) finishLazy(ctx context.Context, v metadata.Volume, copyAll b
 	tasks.Go(func() error { return cr.storeSource(ctx, v) })
 	if err := tasks.Wait(); err != nil {
 		cr.warn("volume %s will not be in the backup until it is first used: %v", cr.name, err)
+	}
+	if err := cr.pinIndirectOrigins(ctx, v); err != nil {
+		cr.warn("volume %s may read from an earlier backup of this cluster, which could not be pinned: %v. To pin it, run: sextant backup verify %[1]s",
+			cr.name, err)
 	}
 	if !copyAll {
 		return v, nil

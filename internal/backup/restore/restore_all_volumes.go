@@ -186,6 +186,8 @@ func (r *clusterRestore) announce(v *catalog.Volume, o outcome) ClusterVolume {
 			err = fmt.Errorf("%w; to restore it under another name, run: sextant volume restore %s %s NEW", err, flags, v.ID)
 		}
 		r.notify("volume %s was not restored: %v", j.Volume, err)
+	case j.There && !restored.Created.IsZero():
+		r.notify("volume %s already exists, and was left unchanged; it was restored at %s", j.Volume, timeparse.Format(restored.Created))
 	case j.There:
 		r.notify("volume %s already exists, and was left unchanged", j.Volume)
 	case j.Skipped != "":
@@ -246,6 +248,9 @@ func (r *clusterRestore) recreate(ctx context.Context, v *catalog.Volume, j *Clu
 	}
 	switch existing, err := r.Meta.Volume(ctx, j.Volume); {
 	case err == nil && isFrom(existing.ID, p.At, p.Moment):
+		if err := r.checkNotDrill(ctx, &existing, p.At); err != nil {
+			return restored, err
+		}
 		j.There = true
 		r.checkRestored(v, &existing, p.description, j)
 		return existing, nil
@@ -402,15 +407,19 @@ func (r *clusterRestore) createEmpty(ctx context.Context, v *catalog.Volume, fro
 	if d.record == nil || d.record.Keys > 0 && d.keys == nil {
 		return metadata.Volume{}, block.Errorf(block.NotFound, "it was empty, and the backup has lost its settings")
 	}
-	cr := &creation{Client: r.Client, name: name, quorumKnown: true, quorumGiven: r.o.Quorum != metadata.Quorum{}}
+	cr := &creation{Client: r.Client, from: Point{Backup: from}, name: name, quorumKnown: true, quorumGiven: r.o.Quorum != metadata.Quorum{}}
 	cr.spec = metadata.VolumeSpec{ID: r.idFrom(from.At, pack.Moment{}), Name: name, Geometry: block.Geometry{Size: d.record.Size, PGSize: d.record.GroupSize}}
 	d.apply(&cr.spec)
 	cr.spec.Quorum = cmp.Or(r.o.Quorum, cr.spec.Quorum)
-	if err := r.inheritKeys(ctx, &cr.spec, &metadata.Volume{ID: v.ID, Name: v.Name, Keys: d.keys}, nil, true, metadata.Volume{}); err != nil {
+	if err := r.inheritHolders(ctx, &cr.spec, &metadata.Volume{ID: v.ID, Name: v.Name, Keys: d.keys}, true); err != nil {
 		return metadata.Volume{}, err
 	}
-	if cr.spec.Keys != nil {
-		cr.spec.Keys.Origin = nil
+	var err error
+	if cr.own, err = r.isOwnStore(ctx); err != nil {
+		return metadata.Volume{}, err
+	}
+	if cr.cluster, err = r.ownCluster(ctx); err != nil {
+		return metadata.Volume{}, err
 	}
 	created, err := cr.createVolume(ctx)
 	if err != nil {
@@ -418,5 +427,8 @@ func (r *clusterRestore) createEmpty(ctx context.Context, v *catalog.Volume, fro
 	}
 	ctx, cancel := r.cleanupContext(ctx)
 	defer cancel()
+	if err := cr.storeSource(ctx, created); err != nil {
+		r.warn("if you repeat this command after writing to volume %s, it will not recognize that volume: %v", name, err)
+	}
 	return r.restoreLimits(ctx, created, d)
 }

@@ -102,6 +102,16 @@ func (c *Client) inheritKeys(ctx context.Context, spec *metadata.VolumeSpec, sou
 	return err
 }
 
+// inheritHolders gives a new volume the key holders of another, if that is encrypted, but none of its
+// data keys.
+func (c *Client) inheritHolders(ctx context.Context, spec *metadata.VolumeSpec, from *metadata.Volume, gone bool) error {
+	err := c.inheritKeys(ctx, spec, from, nil, gone, metadata.Volume{})
+	if spec.Keys != nil {
+		spec.Keys.Origin = nil
+	}
+	return err
+}
+
 // Keys returns the newest wrapped keys in the backup, or nil if the volume is not encrypted.
 func (b Backup) Keys(ctx context.Context) (*metadata.Keys, error) {
 	written, err := metadata.DecodeKeys(b.History.Keys())
