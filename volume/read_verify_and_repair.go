@@ -111,7 +111,8 @@ func (v *readVerifier) unclaim()    { v.claimed.Store(false) }
 
 func (v *readVerifier) data(b *outbox, l *link, typ wire.Type, d *wire.Data, _ *wire.Reader) error {
 	o, s := v.o, v.o.g.v.encryptor
-	if typ != wire.TypeRuns || !covers(d.Runs, o.count) {
+	cut := o.dst == nil && len(d.Runs) == wire.MaxMapRuns // the map goes on in the next request
+	if typ != wire.TypeRuns || !cut && !covers(d.Runs, o.count) {
 		return block.Errorf(block.Invalid, "invalid %v reply to a verification read of %d blocks", typ, o.count)
 	}
 	at, differ := firstDifference(o.block, &v.d, d)
@@ -130,6 +131,7 @@ func (v *readVerifier) data(b *outbox, l *link, typ wire.Type, d *wire.Data, _ *
 			s.countBadReply(x.node)
 			o.badBlocks = append(o.badBlocks, x.at)
 		}
+		v.d.Runs = runsUpTo(v.d.Runs, at-o.block)
 		o.deliver(b, &v.d, v.repair)
 	case confirmed:
 		s.countBadReply(v.l.node)
@@ -165,7 +167,8 @@ func (v *readVerifier) overdue(b *outbox, l *link) {
 }
 
 // firstDifference reports whether two replies for the same blocks disagree, and the first block at
-// which they do. It compares which blocks have data, and their cipher metadata.
+// which they do. It compares which blocks have data, and their cipher metadata. If they agree, at is
+// the end of the shorter one: copies may split a map into different runs, and so cut it at different blocks.
 func firstDifference(first block.Index, a, b *wire.Data) (at block.Index, differ bool) {
 	type side struct {
 		runs       []wire.Run
@@ -194,7 +197,22 @@ func firstDifference(first block.Index, a, b *wire.Data) (at block.Index, differ
 		}
 		at += block.Index(n)
 	}
-	return first, len(a.Seals) != len(b.Seals)
+	if len(a.Seals) != len(b.Seals) {
+		return first, true
+	}
+	return at, false
+}
+
+// runsUpTo shortens runs to their first n blocks.
+func runsUpTo(runs []wire.Run, n block.Index) []wire.Run {
+	for i := range runs {
+		if block.Index(runs[i].Count) >= n {
+			runs[i].Count = block.Count(n)
+			return runs[:i+1]
+		}
+		n -= block.Index(runs[i].Count)
+	}
+	return runs
 }
 
 // readRepair holds the unmodified reply of a good copy, for repairing members whose copy is damaged

@@ -104,3 +104,50 @@ func TestE10RepliesAreCompared(t *testing.T) {
 		t.Error("the answer was changed")
 	}
 }
+
+// A map with more runs than fit in one reply is verified and returned in parts.
+func TestE10FragmentedMapIsVerified(t *testing.T) {
+	t.Parallel()
+	const blocks = wire.MaxMapRuns + 100
+	s := newEncrypted(t)
+	s.meta.verify = 3
+	s.meta.volume.Geometry = block.Geometry{Size: 32 * block.MiB, PGSize: 32 * block.MiB}
+	g := s.open()
+	var writes []*testWaiter
+	for b := 0; b < blocks; b += 2 {
+		writes = append(writes, g.h.startWrite(block.Offset(b*block.Size), fill('a', block.Size)))
+	}
+	for _, w := range writes {
+		if err := w.err(t); err != nil {
+			t.Fatal(err)
+		}
+	}
+	g.awaitComplete(0, all...)
+	for b := 0; b < blocks; {
+		var got []Extent
+		g.must(func(h *Handle, w Waiter) {
+			h.Map(block.Offset(b*block.Size), block.ByteCount((blocks-b)*block.Size), func(e []Extent) { got = e }, w)
+		})
+		if len(got) == 0 {
+			t.Fatalf("the map from block %d is empty", b)
+		}
+		for _, e := range got {
+			if e.Length != block.Size || e.Zero != (b%2 == 1) {
+				t.Fatalf("block %d is mapped as %+v", b, e)
+			}
+			b++
+		}
+	}
+}
+
+// Only the part of a map that both copies have sent is confirmed.
+func TestE10MapEndsWithTheShorterReply(t *testing.T) {
+	t.Parallel()
+	long := wire.Data{Runs: []wire.Run{{Count: 2, Kind: wire.RunData}, {Count: 5, Kind: wire.RunHole}, {Count: 1, Kind: wire.RunData}}}
+	short := wire.Data{Runs: []wire.Run{{Count: 2, Kind: wire.RunData}, {Count: 1, Kind: wire.RunZero}, {Count: 2, Kind: wire.RunHole}}}
+	end, differ := firstDifference(7, &long, &short)
+	want := []wire.Run{{Count: 2, Kind: wire.RunData}, {Count: 3, Kind: wire.RunHole}}
+	if got := runsUpTo(long.Runs, end-7); differ || !slices.Equal(got, want) {
+		t.Errorf("confirmed %v (differ: %v), want %v", got, differ, want)
+	}
+}
