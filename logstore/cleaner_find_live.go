@@ -113,6 +113,11 @@ func (s *Store) eachRecord(f *logFile, begin func(), fn recordFunc) (lost []ckpt
 
 // eachInFooter calls fn for each record in the footer of f. It returns false if none is intact.
 func eachInFooter(f *logFile, fn recordFunc) bool {
+	return eachFooterBatch(f, func(fr *format.Frame) { eachInBatch(f, fr, fn) })
+}
+
+// eachFooterBatch is like eachInFooter, but calls fn for each batch.
+func eachFooterBatch(f *logFile, fn func(*format.Frame)) bool {
 	t := readFooter(f, f.uncached(true))
 	if t == nil {
 		return false
@@ -123,7 +128,7 @@ func eachInFooter(f *logFile, fn recordFunc) bool {
 		if rest, st = fr.DecodeFooter(rest, &f.header); st != format.FrameGood {
 			return false
 		}
-		eachInBatch(f, &fr, fn)
+		fn(&fr)
 	}
 	return true
 }

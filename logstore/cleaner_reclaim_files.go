@@ -201,6 +201,7 @@ func (c *cleaner) retire(f *logFile) {
 	c.mu.Unlock()
 	s.removeFile(f)
 	s.scans.forget(f)
+	s.directories.forget(f)
 	s.stats.cleaned.Add(uint64(f.header.Pages.Bytes()))
 	if err := f.unpin(); err != nil {
 		s.cfg.Logger.Warn("cannot close a freed log file", "file", f.name, "err", err)

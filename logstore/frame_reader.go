@@ -28,6 +28,7 @@ type frameReader struct {
 	from   format.PageNo // buf holds n pages, starting at from
 	n      int
 	long   bool // the last batch was long
+	sparse bool // the caller skips most batches, so nothing is read ahead
 	// frame is the result of decode, and is valid until the next decode.
 	frame format.Frame
 }
@@ -46,7 +47,9 @@ func (rd *frameReader) window(at format.PageNo, n int) ([]byte, error) {
 	}
 	if at < rd.from || int(at)+n > int(rd.from)+rd.n {
 		want := bigWindow
-		if rd.long {
+		if rd.sparse {
+			want = n
+		} else if rd.long {
 			want = max(n, smallWindow)
 		}
 		want = min(want, int(rd.size)-int(at))

@@ -17,6 +17,7 @@ import (
 type countingFS struct {
 	vfs.FS
 	reads, asked atomic.Int64
+	bytes        atomic.Int64 // of ReadAt
 }
 
 type countingFile struct {
@@ -31,6 +32,7 @@ func (c *countingFS) OpenFile(name string, mode vfs.Mode) (vfs.File, error) {
 
 func (f countingFile) ReadAt(p []byte, off vfs.Offset) (int, error) {
 	f.fs.reads.Add(1)
+	f.fs.bytes.Add(int64(len(p)))
 	return f.File.ReadAt(p, off)
 }
 

@@ -354,21 +354,19 @@ func (g *Segment) decodeRecords(f *logFile, refs []recordRef, from, end format.P
 		return nil, f.goneError()
 	}
 	defer func() { _ = f.unpin() }() // at most closes a read-only file
+	batches, err := g.batchesOf(f, end)
+	if err != nil {
+		return nil, err
+	}
 	rd := newFrameReader(f, f.source(bigWindow*format.PageSize, true), end)
 	defer rd.close()
-	for at := from; at < end; {
-		st, err := rd.decode(at)
+	rd.sparse = batches.pages < end/2
+	for _, at := range batches.within(from, end) {
+		good, err := g.store.decodeOrSkip(rd, format.PageNo(at))
 		if err != nil {
 			return nil, err
 		}
-		if st != format.FrameGood {
-			next := f.gapAt(at)
-			if next == at { // new damage: the frame was valid when it was written or replayed
-				d := Damage{Kind: DamageBatch, File: f.name, Offset: at.Bytes()}
-				g.store.reportDamage(d)
-				return nil, d.err()
-			}
-			at = next
+		if !good {
 			continue
 		}
 		for _, r := range rd.frame.Each() {
@@ -376,7 +374,6 @@ func (g *Segment) decodeRecords(f *logFile, refs []recordRef, from, end format.P
 				refs = append(refs, recordRef{file: f, payload: r.At, sums: slices.Clone(r.Sums), cipherMeta: slices.Clone(r.Seals), d: *r.Desc})
 			}
 		}
-		at = rd.frame.End()
 	}
 	return refs, nil
 }

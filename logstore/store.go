@@ -37,6 +37,7 @@ type Store struct {
 	placeUpTo    atomic.Uint32
 	throttle     writeThrottle
 	scans        scanCache
+	directories  directoryCache
 	allocator    *allocator
 	syncMarker   syncMarker
 	zeroer       zeroer
