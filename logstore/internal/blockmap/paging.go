@@ -196,6 +196,18 @@ func (t *Settled) Uncounted() (leaves []Stored) {
 	return leaves
 }
 
+// Journaled returns the locations that a leaf's journal has written or moved blocks to.
+//
+// Deprecated: the store does not use it. It stays because package logstore/places exposes it.
+func (t *Settled) Journaled(no int) (to []Location) {
+	if j := t.journals[no]; j != nil {
+		for _, c := range j.changes {
+			to = append(to, c.to)
+		}
+	}
+	return to
+}
+
 // Evict frees at least want bytes by evicting leaves, except those for which spare returns true. It
 // continues where the last call stopped. If it reaches the last leaf first, it returns false, and
 // the next call starts a new pass.
