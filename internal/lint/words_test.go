@@ -118,7 +118,7 @@ func TestRuleDialect(t *testing.T) {
 }
 
 // isText distinguishes source files from binary files.
-func isText(b []byte) bool { return !slices.Contains(b[:min(len(b), 1024)], 0) }
+func isText(b []byte) bool { return !slices.Contains(b, 0) }
 
 func TestRuleWords(t *testing.T) {
 	expect(t, checkWords("a.go", "// TO"+"DO: later\n"), "do it now")
