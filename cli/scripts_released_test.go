@@ -15,7 +15,7 @@ import (
 )
 
 // releasedExceptions are the lines of the last release's scripts that are left out. Each is a change
-// that the changelog announces, or something that the release itself does differently on a terminal.
+// that the changelog announces, or a check that cannot hold on a terminal.
 var releasedExceptions = []struct {
 	script       string
 	first, last  int
