@@ -246,7 +246,7 @@ var sample = []mutant.Mutant{
 
 // slow lists the mutants that are killed only after a test has waited for half a minute. They start
 // first, and run in parallel with the others.
-var slow = []mutant.Mutant{mutant.ResentEntriesRejected, mutant.LaterTermIgnored, mutant.PriorConnectionKept}
+var slow = []mutant.Mutant{mutant.ResentEntriesRejected, mutant.PriorConnectionKept}
 
 // baselines select the tests that must pass with the mutants compiled in but none enabled. In
 // packages that are not listed, all tests must pass.

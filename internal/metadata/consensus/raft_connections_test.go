@@ -209,7 +209,7 @@ func TestStalledRequestTimesOut(t *testing.T) {
 		buf := make([]byte, 10)
 		for range 2 {
 			go func() {
-				<-time.After(2 * limit) // idle between requests
+				time.Sleep(2 * limit) // idle between requests
 				logTimer("request")
 			}()
 			if n, err := c.Read(buf); err != nil || string(buf[:n]) != "request" {

@@ -128,7 +128,11 @@ func (n *Node) startRaft(leading chan<- bool) error {
 	if err := n.bootstrap(cfg); err != nil {
 		return err
 	}
-	n.raft, err = raft.NewRaft(cfg, n.fsm, n.logs, n.store, snapshots, n.transport)
+	var votes raft.StableStore = n.store
+	if n.cfg.votes != nil {
+		votes = n.cfg.votes(votes)
+	}
+	n.raft, err = raft.NewRaft(cfg, n.fsm, n.logs, votes, snapshots, n.transport)
 	if err != nil {
 		return block.Wrap(block.Corrupt, errors.Join(err, n.Err()), "cannot start Raft in %s", n.dir.dir)
 	}

@@ -39,6 +39,8 @@ type Config struct {
 	Network network.Network
 	// disk, if not nil, wraps Raft's log store, so that a test can simulate a disk.
 	disk func(raft.LogStore) raft.LogStore
+	// votes does the same for the store of Raft's term and vote.
+	votes func(raft.StableStore) raft.StableStore
 	// Version is the version of the member's program, for display.
 	Version string
 }

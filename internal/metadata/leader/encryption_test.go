@@ -233,21 +233,23 @@ func TestE4OldNodesGetNoEncryptedCopies(t *testing.T) {
 }
 
 func TestE8PlaintextCannotReplaceEncrypted(t *testing.T) {
-	_, c, v := withEncrypted(t)
-	spec := metadata.VolumeSpec{Name: "plain", Geometry: v.Geometry, Quorum: v.Quorum, AllowUnplaceable: true}
-	if _, err := c.CreateVolume(within(t), spec); err != nil {
-		t.Fatal(err)
-	}
-	spec.Name, spec.Replaces = "announced", v.ID
-	_, create := c.CreateVolume(within(t), spec)
-	_, replace := c.ReplaceVolume(within(t), "plain", "v", "former")
-	set := backupclient.New(c).ReplaceVolumes(within(t), []backupclient.Replacement{{Volume: "plain", Name: "v", Former: "former"}})
-	for call, err := range map[string]error{"CreateVolume": create, "ReplaceVolume": replace, "ReplaceVolumes": set} {
-		if !errors.Is(err, block.Invalid) || !strings.Contains(err.Error(), "v is encrypted") {
-			t.Errorf("%s: %v, want a refusal", call, err)
+	virtual(t, func(t *testing.T) {
+		_, c, v := withEncrypted(t)
+		spec := metadata.VolumeSpec{Name: "plain", Geometry: v.Geometry, Quorum: v.Quorum, AllowUnplaceable: true}
+		if _, err := c.CreateVolume(within(t), spec); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := c.ReplaceVolume(within(t), "v", "plain", "former"); err != nil {
-		t.Errorf("replacing a plaintext volume with an encrypted one: %v", err)
-	}
+		spec.Name, spec.Replaces = "announced", v.ID
+		_, create := c.CreateVolume(within(t), spec)
+		_, replace := c.ReplaceVolume(within(t), "plain", "v", "former")
+		set := backupclient.New(c).ReplaceVolumes(within(t), []backupclient.Replacement{{Volume: "plain", Name: "v", Former: "former"}})
+		for call, err := range map[string]error{"CreateVolume": create, "ReplaceVolume": replace, "ReplaceVolumes": set} {
+			if !errors.Is(err, block.Invalid) || !strings.Contains(err.Error(), "v is encrypted") {
+				t.Errorf("%s: %v, want a refusal", call, err)
+			}
+		}
+		if _, err := c.ReplaceVolume(within(t), "v", "plain", "former"); err != nil {
+			t.Errorf("replacing a plaintext volume with an encrypted one: %v", err)
+		}
+	})
 }
