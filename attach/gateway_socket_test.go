@@ -15,6 +15,7 @@ import (
 	"github.com/sextantdisk/sextant/attach/greet"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs/certstest"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/nbd"
 	"github.com/sextantdisk/sextant/nbd/nbdtest"
 )
@@ -71,11 +72,7 @@ func TestA14RelayHidesTLSFromTheKernel(t *testing.T) {
 			}
 			end(g, s)
 			kernel.Close()
-			for until := time.Now().Add(time.Minute); g.Server.Stats().Conns > 0; <-time.After(time.Millisecond) {
-				if time.Now().After(until) {
-					t.Fatal("the gateway still has the connection")
-				}
-			}
+			testutil.Eventually(t, "the gateway loses the connection", func() bool { return g.Server.Stats().Conns == 0 })
 		})
 	}
 }

@@ -4,10 +4,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
@@ -326,12 +325,7 @@ func TestB2RecordIsAtomicAcrossCrashes(t *testing.T) {
 	faults.Add(faultfs.Rule{Ops: faultfs.Sync, Stall: gate, Times: 1})
 	flushed := make(chan error, 1)
 	go func() { flushed <- g.Enqueue([]Record{write(lsn(1, 2), lsn(1, 1), 0, n)}).Wait() }()
-	for end := time.Now().Add(20 * time.Second); faults.Calls(faultfs.Sync) == before; {
-		if time.Now().After(end) {
-			t.Fatal("no flush")
-		}
-		<-clock.Real().After(time.Millisecond)
-	}
+	testutil.Eventually(t, "a flush begins", func() bool { return faults.Calls(faultfs.Sync) > before })
 	seen := map[block.LSN]int{}
 	for seed := range uint64(30) {
 		x := open(t, disk.CrashClone(rng(seed), []float64{0, 0.5, 0.9, 0.999, 1}[seed%5]), cfg)

@@ -7,10 +7,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
@@ -353,9 +352,7 @@ func TestR22NothingSettlesWhileAHydrationBegins(t *testing.T) {
 	before := faults.Calls(faultfs.Sync)
 	faults.Add(faultfs.Rule{Ops: faultfs.Sync, Stall: gate, Times: 1})
 	go func() { begun <- g.BeginHydration() }()
-	for faults.Calls(faultfs.Sync) == before {
-		<-clock.Real().After(time.Millisecond)
-	}
+	testutil.Eventually(t, "a flush begins", func() bool { return faults.Calls(faultfs.Sync) > before })
 	must(t, g.SetFloor(g.SCL()))
 	release()
 	must(t, <-begun)

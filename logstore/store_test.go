@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
@@ -68,9 +69,7 @@ func TestCloseDoesNotWaitForAHungDisk(t *testing.T) {
 	behind := g.Enqueue([]Record{write(lsn(1, 5), lsn(1, 4), 5, 1)})
 	leader, follower, closed := make(chan error, 1), make(chan error, 1), make(chan error, 1)
 	go func() { leader <- hung.Wait() }()
-	for faults.Calls(faultfs.Sync) == before {
-		<-clock.Real().After(time.Millisecond)
-	}
+	testutil.Eventually(t, "a flush begins", func() bool { return faults.Calls(faultfs.Sync) > before })
 	third := g.Enqueue([]Record{write(lsn(1, 6), lsn(1, 5), 6, 1)}) // behind is in the batch that hangs
 	go func() { follower <- third.Wait() }()
 	go func() { closed <- s.Close() }()
@@ -94,16 +93,14 @@ func TestCloseDoesNotWaitForAHungDisk(t *testing.T) {
 	release()
 	<-leader
 	_ = behind.Wait()
-	for {
-		again, err := Open(disk, "/store", diskA, cfg)
-		if err == nil {
-			if scl := segment(t, again, 1).SCL(); scl < lsn(1, 3) {
-				t.Fatalf("complete up to %v", scl)
-			}
-			must(t, again.Close())
-			return
-		}
-		must(t, ctx.Err())
-		<-clock.Real().After(time.Millisecond)
+	var again *Store
+	testutil.Eventually(t, "the directory is unlocked", func() bool {
+		var err error
+		again, err = Open(disk, "/store", diskA, cfg)
+		return err == nil
+	})
+	if scl := segment(t, again, 1).SCL(); scl < lsn(1, 3) {
+		t.Fatalf("complete up to %v", scl)
 	}
+	must(t, again.Close())
 }

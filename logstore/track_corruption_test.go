@@ -7,6 +7,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
 	"github.com/sextantdisk/sextant/logstore/format"
@@ -131,9 +132,7 @@ func TestStallsAreCounted(t *testing.T) {
 	fs.Add(faultfs.Rule{Ops: faultfs.Sync, Times: 1, Stall: gate})
 	done := make(chan error, 1)
 	go func() { done <- g.Enqueue([]Record{write(lsn(1, 1), 0, 4, 1)}).Wait() }()
-	for fs.Calls(faultfs.Sync) == calls {
-		<-clock.Real().After(time.Millisecond)
-	}
+	testutil.Eventually(t, "a flush begins", func() bool { return fs.Calls(faultfs.Sync) > calls })
 	fake.Advance(StallAfter)
 	if f := s.Flushing(); f != StallAfter {
 		t.Errorf("a flush has lasted %v", f)

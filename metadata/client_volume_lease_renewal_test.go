@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 )
 
@@ -57,9 +58,7 @@ func (l *leaseServer) RenewLeases(ctx context.Context, req *pb.RenewLeasesReques
 
 // until polls a condition until it holds or the context ends.
 func until(ctx context.Context, ok func() bool) {
-	for ctx.Err() == nil && !ok() {
-		<-time.After(time.Millisecond)
-	}
+	testutil.Soon(testutil.Patience(), func() bool { return ctx.Err() != nil || ok() })
 }
 
 // renewTogether renews the leases of 20 volumes while a call for another volume is in flight, and

@@ -177,9 +177,13 @@ func TestCompleteLaterWaitsForFlush(t *testing.T) {
 	t.Parallel()
 	held := make(chan *nbd.Request, 10)
 	var submitted atomic.Int32
+	parked, resume := make(chan struct{}), make(chan struct{})
+	defer close(resume)
 	s, _ := serve(t, func(_ *nbd.Config, b *nbdtest.Backend) {
 		b.Hook = func(r *nbd.Request) bool {
 			if submitted.Add(1) > 3 {
+				close(parked)
+				<-resume
 				return false
 			}
 			held <- r
@@ -194,10 +198,9 @@ func TestCompleteLaterWaitsForFlush(t *testing.T) {
 		r := <-held
 		reqs, conns = append(reqs, r), append(conns, r.Conn())
 	}
-	// This reply shows that the reader has reached its last flush, which then has time to return.
+	// This request parks the connection's reader, which would otherwise flush too.
 	one.request(0, flush, 3, 0, 0, nil)
-	one.wantSimple(3, nbd.OK)
-	<-time.After(20 * time.Millisecond)
+	<-parked
 	for _, r := range reqs {
 		r.CompleteLater(nil)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/segmentd"
 	"github.com/sextantdisk/sextant/volume/quorum"
@@ -269,9 +270,7 @@ func (g *gateway) seesEmpty() bool {
 func ackedWhileEmpty(t *testing.T, next *gateway, others ...*gateway) {
 	t.Helper()
 	w := next.h.startWrite(0, fill('a', block.Size))
-	for w.pending() {
-		<-next.pool.cfg.Clock.After(5 * time.Millisecond)
-	}
+	testutil.Eventually(t, "the write is answered", func() bool { return !w.pending() })
 	for i, g := range others {
 		if g.v.now() < g.v.confirmedAt()+quorum.LeaseTerm || g.seesEmpty() {
 			t.Errorf("gateway %d reads zeroes where a write was acknowledged", i)

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -266,12 +267,7 @@ func TestNothingIsLeft(t *testing.T) {
 		}
 		return false
 	}
-	for end := time.Now().Add(testTimeout); held(); {
-		if time.Now().After(end) {
-			t.Fatal("a thread is still in the namespace")
-		}
-		<-time.After(time.Millisecond)
-	}
+	testutil.Eventually(t, "all threads leave the namespace", func() bool { return !held() })
 	if _, err := n.Host("late", "x"); !errors.Is(err, block.Invalid) {
 		t.Errorf("a host of a closed network: %v", err)
 	}

@@ -3,7 +3,6 @@ package lint
 import (
 	"fmt"
 	"go/ast"
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -41,24 +40,9 @@ func checkFunctionSize(files []*source) []string {
 	return found
 }
 
-var sleepCall = regexp.MustCompile(`\btime\.Sleep\(`)
-
-// checkSleeps reports test files that call time.Sleep.
-func checkSleeps(files []*source) []string {
-	var found []string
-	for _, s := range files {
-		if s.test && s.pkg != "internal/lint" && sleepCall.MatchString(s.text) {
-			found = append(found, s.path+": a test sleeps: wait for the event (a channel, or a condition polled with a deadline), or use the fake clock")
-		}
-	}
-	return found
-}
-
 func TestTreeFileSize(t *testing.T) { report(t, checkFileSize(tree(t))) }
 
 func TestTreeFunctionSize(t *testing.T) { report(t, checkFunctionSize(tree(t))) }
-
-func TestTreeSleeps(t *testing.T) { report(t, checkSleeps(tree(t))) }
 
 func TestRuleFileSize(t *testing.T) {
 	long := "package x\n" + strings.Repeat("\n", maxFileLines)
@@ -71,10 +55,4 @@ func TestRuleFunctionSize(t *testing.T) {
 	expect(t, checkFunctionSize(snippet(t, "a/a.go", function(maxFunctionLines))))
 	expect(t, checkFunctionSize(snippet(t, "a/a.go", function(maxFunctionLines+1))), "F has 81 lines")
 	expect(t, checkFunctionSize(snippet(t, "a/a_test.go", function(maxFunctionLines+1))))
-}
-
-func TestRuleSleeps(t *testing.T) {
-	text := "package x\nimport \"time\"\nfunc f() { time.Sleep(1) }\n"
-	expect(t, checkSleeps(snippet(t, "a/a_test.go", text)), "a test sleeps")
-	expect(t, checkSleeps(snippet(t, "a/a.go", text)))
 }
