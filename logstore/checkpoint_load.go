@@ -51,6 +51,7 @@ func (o opener) restoreFallback(left []*ckpt.Manifest) (*restored, error) {
 		}
 		if r != nil {
 			r.holes = true
+			o.store.ckpt.space.keepOther = m.Generation // only the other manifest shows that m is outdated
 			return r, nil
 		}
 	}
@@ -268,7 +269,7 @@ func (o opener) load(m *ckpt.Manifest) (*restored, error) {
 			return nil, block.Errorf(block.Corrupt, "%s has invalid state for segment %v", name, st.ID)
 		}
 		r.segs[st.Idx] = g
-		ll.want(g, st.Leaves)
+		ll.want(&g.mu.index.Settled, st.Leaves)
 	}
 	if o.store.pager.limited() {
 		err := o.readCounts(m, segs)
@@ -284,6 +285,28 @@ func (o opener) load(m *ckpt.Manifest) (*restored, error) {
 		o.store.cfg.Logger.Info("reading the whole index, because the checkpoint has no usable block counts; an older build writes none", "err", err)
 	}
 	return r, ll.load(m.Parts, ll.part)
+}
+
+// verify checks that the manifest in slot is checkpoint g, and that its state and all its leaves are
+// intact. It changes nothing, so it may run after Open. Error kinds: any from loadManifest and
+// load; errStopped.
+func (o opener) verify(slot int, g ckpt.Generation) error {
+	m, err := o.loadManifest(slot)
+	if err != nil {
+		return err
+	}
+	if m == nil || m.Generation != g {
+		return block.Errorf(block.Corrupt, "%s is missing, or is not checkpoint %d", ckpt.ManifestName(slot), g)
+	}
+	_, segs, err := o.readState(m)
+	if err != nil {
+		return err
+	}
+	ll := leafLoader{store: o.store}
+	for _, st := range segs {
+		ll.want(nil, st.Leaves)
+	}
+	return ll.load(m.Parts, ll.part)
 }
 
 // readCounts reads the block counts of segs, the segments of the checkpoint m. Error kinds:
@@ -362,14 +385,14 @@ type leafLoader struct {
 }
 
 type wantedLeaf struct {
-	base *blockmap.Settled
+	base *blockmap.Settled // nil if the leaf is only verified
 	*blockmap.SavedLeaf
 }
 
-func (l *leafLoader) want(g *Segment, leaves []blockmap.SavedLeaf) {
+func (l *leafLoader) want(base *blockmap.Settled, leaves []blockmap.SavedLeaf) {
 	for i := range leaves {
 		if leaves[i].Saved.Part != 0 {
-			l.todo = append(l.todo, wantedLeaf{&g.mu.index.Settled, &leaves[i]})
+			l.todo = append(l.todo, wantedLeaf{base, &leaves[i]})
 		}
 	}
 }
@@ -428,6 +451,9 @@ func (l *leafLoader) part(p ckpt.Part, want []wantedLeaf) error {
 	buf := slab.Get(ckpt.ChunkSize)
 	defer buf.Release()
 	for len(want) > 0 {
+		if stopped(l.store.stop) {
+			return errStopped
+		}
 		first := int(want[0].Saved.At) / ckpt.LeavesPerChunk * ckpt.LeavesPerChunk
 		n := min(ckpt.LeavesPerChunk, p.Leaves-first)
 		b := buf.Bytes()[:ckpt.LeavesSize(n)]
@@ -452,6 +478,10 @@ func (l *leafLoader) chunk(name string, b []byte, first, n int, want []wantedLea
 		p := b[(int(at.At)-first)*ckpt.LeafSize:][:ckpt.LeafSize]
 		if got := block.Checksum(p); got != at.Sum && !mutant.On(mutant.CorruptLeafAccepted) {
 			return nil, block.Errorf(block.Corrupt, "index leaf %d of %s has checksum %08x instead of %08x", at.At, name, uint32(got), uint32(at.Sum))
+		}
+		if want[0].base == nil {
+			want = want[1:]
+			continue
 		}
 		before := want[0].base.Cached()
 		if !want[0].base.Load(want[0].No, p, at, uint32(l.highest)) {

@@ -19,20 +19,25 @@ import (
 // take writes a checkpoint of everything applied so far, and makes it the current one. It is
 // durable when take returns. If the power fails earlier, no manifest names the partly written
 // files, so they are ignored. The two previous checkpoints stay intact until the manifest is
-// written. Error kinds: NoSpace (nothing has changed), Unavailable; errStopped, and any from
-// readLeaf.
+// written, unless makeRoom needs the space of the older. Error kinds: NoSpace, Unavailable;
+// errStopped, and any from readLeaf.
 func (c *checkpointer) take(stop <-chan struct{}) error {
 	c.taking.Lock()
 	defer c.taking.Unlock()
 	g := c.begin()
 	defer c.finish()
+	defer c.measure()
 	if err := c.removeLeftovers(); err != nil {
+		return err
+	}
+	rewrite, err := c.makeRoom(g)
+	if err != nil {
 		return err
 	}
 	s := c.store
 	logged := s.stats.bytes.Load()
 	was := s.cfg.Clock.Now()
-	snap := s.ckpt.snapshot(partsToRewrite(c.parts))
+	snap := s.ckpt.snapshot(rewrite)
 	m, parts, err := c.write(g, snap, stop)
 	if err != nil {
 		c.discard(g)
@@ -41,6 +46,9 @@ func (c *checkpointer) take(stop <-chan struct{}) error {
 	}
 	if err != nil {
 		snap.abandon()
+		if block.KindOf(err) == block.NoSpace {
+			c.space.misses++
+		}
 		return err
 	}
 	c.useParts(snap, parts)
@@ -112,7 +120,8 @@ func (c *checkpointer) write(g ckpt.Generation, snap *snapshot, stop <-chan stru
 }
 
 // writeLeaves writes the snapshot's frozen (copy-on-write) index leaves, and unfreezes each
-// afterwards. It pauses between writes, to leave the disk to other I/O.
+// afterwards. It pauses between writes, to leave the disk to other I/O. It allocates the whole
+// file first, so that nothing else in the file system can take the space meanwhile.
 func (c *checkpointer) writeLeaves(g ckpt.Generation, snap *snapshot, stop <-chan struct{}) error {
 	if len(snap.frozen) == 0 {
 		return nil
@@ -120,6 +129,11 @@ func (c *checkpointer) writeLeaves(g ckpt.Generation, snap *snapshot, stop <-cha
 	name := ckpt.LeavesName(g)
 	r := c.store.allocator
 	return r.withFile(name, vfs.Create|r.mode, func(w vfs.File) error {
+		size := ckpt.LeavesSize(len(snap.frozen))
+		c.space.running.Add(uint64(size))
+		if err := w.Allocate(size); err != nil {
+			return diskError(err, "allocating space for", name)
+		}
 		if err := c.writeChunks(w, name, g, snap, stop); err != nil {
 			return err
 		}
@@ -170,6 +184,7 @@ func (c *checkpointer) writeStream(name string, stop <-chan struct{}, encode fun
 				return errStopped
 			}
 			c.wrote(len(p))
+			c.space.running.Add(uint64(len(p)))
 			if err := f.WritevAt([][]byte{p}, vfs.Offset(length)); err != nil {
 				return diskError(err, "writing", name)
 			}

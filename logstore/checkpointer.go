@@ -23,6 +23,7 @@ type checkpointer struct {
 	skipPauses atomic.Bool
 	// onDurable is called after each checkpoint, on the goroutine that took it.
 	onDurable func()
+	space     checkpointSpace
 
 	mu struct {
 		sync.Mutex
@@ -159,6 +160,10 @@ func (c *checkpointer) end(m *ckpt.Manifest) {
 	c.mu.durable, c.mu.covered = m.Generation, m.At
 	c.mu.Unlock()
 	c.skipPauses.Store(false)
+	c.space.misses = 0
+	if c.space.lacking.Swap(0) > 0 {
+		c.store.cfg.Logger.Info("checkpoints have enough space again", "dir", c.store.dir)
+	}
 	if c.onDurable != nil {
 		c.onDurable()
 	}
@@ -193,10 +198,7 @@ func (c *checkpointer) attempt(stop <-chan struct{}) bool {
 		return false
 	}
 	was := c.store.cfg.Clock.Now()
-	err := c.take(stop)
-	if block.KindOf(err) == block.NoSpace && c.store.allocator.removeSpare() {
-		err = c.take(stop)
-	}
+	err := c.try(stop)
 	switch {
 	case err == nil:
 		rest := min(ckptIdleFactor*c.store.cfg.Clock.Now().Sub(was), ckptMaxIdle)
@@ -207,12 +209,30 @@ func (c *checkpointer) attempt(stop <-chan struct{}) bool {
 		c.retryLater()
 		return sleep(c.store.cfg.Clock, fillRetry, stop)
 	case !isFatal(err):
-		c.store.cfg.Logger.Error("no space for a checkpoint; until one is written, a restart takes longer and garbage collection waits", "err", err)
 		c.retryLater()
 		return sleep(c.store.cfg.Clock, fillRetry, stop)
 	}
 	c.store.fail(err)
 	return false
+}
+
+// try is take, but also counts and reports a failure. If the space runs out unexpectedly, it tries
+// once more without one of the spares.
+func (c *checkpointer) try(stop <-chan struct{}) error {
+	err := c.take(stop)
+	if block.KindOf(err) == block.NoSpace && !errors.Is(err, errNoRoom) && c.store.allocator.removeSpare() {
+		err = c.take(stop)
+	}
+	switch {
+	case err == nil || errors.Is(err, errStopped):
+		return err
+	case block.KindOf(err) == block.NoSpace:
+		c.noteNoSpace(err)
+	case isTransient(err):
+		c.store.hot.warnTransient(err)
+	}
+	c.store.stats.failedCheckpoints.Add(1)
+	return err
 }
 
 // due reports whether enough has been logged since the last checkpoint.
@@ -226,7 +246,8 @@ func (c *checkpointer) due() bool {
 	c.taking.Unlock()
 	least := s.cfg.CheckpointEvery
 	if least == 0 {
-		least = checkpointEvery(s.cfg.FileSize, s.allocator.limit())
+		limit, _ := s.allocator.limit()
+		least = checkpointEvery(s.cfg.FileSize, limit)
 	}
 	return checkpointDue(logged, least, s.ckpt.cost())
 }

@@ -123,9 +123,10 @@ func (c *cleaner) cleanSome(r reclaim.Room, stop <-chan struct{}) bool {
 func (c *cleaner) updateRoom() reclaim.Room {
 	s := c.store
 	s.allocator.refreshLimit()
-	free, reserve := s.allocator.freeFiles()
+	files := s.allocator.room()
+	s.ckpt.relieve(files)
 	sp := s.Space()
-	r := reclaim.Room{Free: free, Reserve: reserve, Coming: len(c.emptied)}
+	r := reclaim.Room{Free: files.free, Reserve: files.withheld(), Coming: len(c.emptied)}
 	r.Slack = int((sp.Capacity - min(sp.Capacity, sp.Live+sp.Reserved)) / s.cfg.FileSize)
 	c.mu.Lock()
 	r.Coming += c.mu.returning
@@ -137,11 +138,12 @@ func (c *cleaner) updateRoom() reclaim.Room {
 
 // refresh decides again whether to throttle client writes, after a file was taken or freed.
 func (c *cleaner) refresh() {
-	free, _ := c.store.allocator.freeFiles()
+	files := c.store.allocator.room()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.room.Free = free
+	c.mu.room.Free = files.free
 	if c.mu.room.Reserve > 0 || c.mu.room.Slack > 0 { // updateRoom has run before
+		c.mu.room.Reserve = files.withheld()
 		c.store.throttle.set(c.mu.room.Brake())
 	}
 }
@@ -170,6 +172,7 @@ func (g *Segment) releaseIndex() {
 	g.mu.Unlock()
 	a.Weigh(0)
 	a.weighLeaves(0, 0)
+	a.weighCheckpoint(0, 0)
 	x.Counts(func(l format.Location, n int) { a.Add(l, -n) })
 }
 

@@ -333,7 +333,8 @@ func TestT29FullDiskCanBeEmptied(t *testing.T) {
 		err = g.Enqueue([]Record{write(l, prev, block.Index(13*l.Seq()), 13)}).Wait()
 	}
 	wantKind(t, err, block.NoSpace)
-	if free, reserve := s.allocator.freeFiles(); free != reserve || reserve != reclaim.ReserveFiles {
+	room := s.allocator.room()
+	if free, reserve := room.free, room.reserve; free != reserve || reserve != reclaim.ReserveFiles {
 		t.Fatalf("%d files are free, %d reserved", free, reserve)
 	}
 	if got := owner(t, g, g.SCL(), 13); got != lsn(1, 1) {

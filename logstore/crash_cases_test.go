@@ -183,6 +183,10 @@ func TestOlderCheckpointIsBetterThanALogWithHoles(t *testing.T) {
 			t.Fatalf("%s: complete up to %v, was up to %v before what was lost; %+v, checkpoint %d, damage %v",
 				what, st.SCL, settled, st, s.ckpt.durable(), s.Damage())
 		}
+		must(t, s.ckpt.dropOlder())
+		if _, err := disk.Stat("/store/" + ckpt.ManifestName(1)); err != nil {
+			t.Fatalf("%s: making room deleted the only sign of a newer checkpoint: %v", what, err)
+		}
 		for n := block.Seq(1); n <= settled.Seq(); n++ {
 			if got := owner(t, g, g.SCL(), block.Index(n)); got != lsn(1, n) {
 				t.Fatalf("%s: block %d is of %v", what, n, got)

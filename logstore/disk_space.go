@@ -64,8 +64,11 @@ const spaceSlack = 1
 // files from an earlier, larger capacity exceed it.
 type Space struct {
 	// Capacity is the space that log files may use: the setting, or less if the file system has
-	// less.
+	// less after leaving room for checkpoints.
 	Capacity block.ByteCount
+	// Needed is the further space that the file system must provide before checkpoints and cleaning
+	// can continue. It is 0 while they work.
+	Needed block.ByteCount
 	// Live is the size of the blocks that can still be read.
 	Live block.ByteCount
 	// Dead is the size of what was written and is no longer needed, including headers.
@@ -151,8 +154,28 @@ func (c writerClass) mayTake(free, reserve int) bool {
 	return free > 0
 }
 
+// fileRoom counts the free log files, including spares and the prepared file.
+type fileRoom struct {
+	free     int
+	reserve  int // the size of the space reserve
+	headroom int // further files whose space is kept for checkpoints
+}
+
+// withheld returns the number of free files that clients may not use.
+func (r fileRoom) withheld() int { return r.reserve + r.headroom }
+
+// allows reports whether a writer of class c may take a log file. Only clients must leave the
+// headroom: a disk that lacks it needs the cleaner and trims to regain it.
+func (r fileRoom) allows(c writerClass) bool {
+	if c == classClient {
+		return c.mayTake(r.free, r.withheld())
+	}
+	return c.mayTake(r.free, r.reserve)
+}
+
 type spaceInputs struct {
 	capacity block.ByteCount
+	headroom block.ByteCount // the part of capacity that is kept for checkpoints
 	fileSize block.ByteCount
 	written  block.ByteCount // total of all log files, up to the last batch of each
 	live     block.ByteCount
@@ -164,6 +187,7 @@ func (in spaceInputs) space(was SpaceLevel) Space {
 	if n := reserveOf(int(in.capacity / in.fileSize)); n > 0 {
 		s.Reserved = block.ByteCount(n+1) * in.fileSize // one more for the open cold file
 	}
+	s.Capacity -= min(in.headroom, minus(in.capacity, in.fileSize)) // a capacity of 0 would mean unknown
 	used := s.Live + s.Dead + s.Reserved
 	s.Free = s.Capacity - min(s.Capacity, used)
 	s.Level = s.levelOf(was, in.fileSize, in.limits)
@@ -180,10 +204,11 @@ func (s *Store) Space() Space {
 	for _, file := range s.files.Load().all {
 		f.written += format.PageNo(file.end.Load()).Bytes()
 	}
-	f.capacity = s.allocator.limit()
+	f.capacity, f.headroom = s.allocator.limit()
 	was := SpaceLevel(s.level.Load())
 	sp := f.space(was)
-	sp.Room = classClient.mayTake(s.allocator.freeFiles())
+	room := s.allocator.room()
+	sp.Room, sp.Needed = room.allows(classClient), s.spaceNeeded(room)
 	_, memory := s.IndexMemory()
 	sp.applyIndexLimit(was, memory, s.cfg.IndexLimit, f.limits)
 	s.level.Store(uint32(sp.Level))
@@ -206,6 +231,8 @@ type liveCounts struct {
 	memory atomic.Int64
 	// cached and unsaved are the parts of memory that eviction and a checkpoint would free.
 	cached, unsaved atomic.Int64
+	// leaves and state are the bytes that the indexes would take in a full checkpoint.
+	leaves, state atomic.Int64
 }
 
 // indexAccounts updates the per-file counts of live blocks for one segment's index, whose lock
@@ -214,7 +241,7 @@ type indexAccounts struct {
 	counts *liveCounts
 	last   *logFile
 	// These are the index's shares of the fields of liveCounts.
-	memory, cached, unsaved block.ByteCount
+	memory, cached, unsaved, leaves, state block.ByteCount
 }
 
 // Add counts n blocks at l, or subtracts them if n is negative. If the file does not exist, it
@@ -249,6 +276,13 @@ func (a *indexAccounts) weighLeaves(cached, unsaved block.ByteCount) {
 	}
 }
 
+func (a *indexAccounts) weighCheckpoint(leaves, state block.ByteCount) {
+	if a.counts != nil {
+		setShare(&a.counts.leaves, &a.leaves, leaves)
+		setShare(&a.counts.state, &a.state, state)
+	}
+}
+
 // setShare changes one share of a total.
 func setShare(total *atomic.Int64, share *block.ByteCount, now block.ByteCount) {
 	if now != *share {
@@ -266,7 +300,7 @@ func (o opener) recount(freed map[format.FileSeq]bool) (gone map[format.FileSeq]
 		f.live.Store(0)
 	}
 	c := &o.store.liveCounts
-	for _, n := range []*atomic.Int64{&c.total, &c.memory, &c.cached, &c.unsaved} {
+	for _, n := range []*atomic.Int64{&c.total, &c.memory, &c.cached, &c.unsaved, &c.leaves, &c.state} {
 		n.Store(0)
 	}
 	for _, g := range o.store.mu.segments {

@@ -38,6 +38,8 @@ type allocator struct {
 	// encrypted is set once the store has, or is about to have, encrypted blocks. New files then
 	// use the format that has room for cipher metadata.
 	encrypted atomic.Bool
+	// headroom returns the free space that checkpoints need in the file system.
+	headroom func() block.ByteCount
 
 	mu struct {
 		sync.Mutex
@@ -49,30 +51,34 @@ type allocator struct {
 		// limit is the space that log files and spares may use: the capacity, or less if the file
 		// system has less. refreshLimit refreshes it from time to time.
 		limit block.ByteCount
+		// headroom is the part of limit that clients must leave to checkpoints. Free space beyond the
+		// capacity reduces it.
+		headroom block.ByteCount
 		// lastSeq is the highest number that any log file has had.
 		lastSeq format.FileSeq
 	}
 }
 
-// refreshLimit updates the limit from the file system's free space.
+// refreshLimit updates the limit and the headroom from the file system's free space.
 func (a *allocator) refreshLimit() {
 	space, err := a.fs.Space(a.dir)
+	headroom := a.headroom()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	limit := a.mu.planned + space.Free
 	if err != nil { // fall back on the configured capacity
 		limit = math.MaxInt64
 	}
-	if a.capacity > 0 {
-		limit = min(limit, a.capacity)
+	if a.capacity > 0 && limit > a.capacity {
+		limit, headroom = a.capacity, minus(headroom, limit-a.capacity)
 	}
-	a.mu.limit = limit
+	a.mu.limit, a.mu.headroom = limit, headroom
 }
 
-func (a *allocator) limit() block.ByteCount {
+func (a *allocator) limit() (limit, headroom block.ByteCount) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.mu.limit
+	return a.mu.limit, a.mu.headroom
 }
 
 // growStep is the number of pages that are zero-filled at a time.
@@ -162,9 +168,9 @@ func (h *head) position(last format.BatchSeq) ckpt.Position {
 // newHead fills in its disk, nonce, length, number and version. Error kinds: NoSpace, Unavailable.
 func (a *allocator) newHead(h format.FileHeader, class writerClass) (head, error) {
 	a.refreshLimit()
-	free, reserve := a.freeFiles()
-	if !class.mayTake(free, reserve) {
-		return head{}, a.fullError(free)
+	room := a.room()
+	if !room.allows(class) {
+		return head{}, a.fullError(room.free)
 	}
 	b, err := a.take()
 	if err != nil {
@@ -184,7 +190,7 @@ func (a *allocator) newHead(h format.FileHeader, class writerClass) (head, error
 	case err != nil:
 		a.discard(b)
 	}
-	hd.reserved = !classClient.mayTake(free, reserve)
+	hd.reserved = !room.allows(classClient)
 	return hd, err
 }
 
@@ -200,9 +206,9 @@ func (a *allocator) admit(h *head, class writerClass) error {
 		return nil
 	}
 	a.refreshLimit()
-	free, reserve := a.freeFiles()
-	if !class.mayTake(free, reserve) {
-		return a.fullError(free)
+	room := a.room()
+	if !room.allows(class) {
+		return a.fullError(room.free)
 	}
 	h.reserved = false
 	return nil
@@ -227,20 +233,50 @@ func (a *allocator) newest() format.FileSeq {
 	return a.mu.lastSeq
 }
 
-// freeFiles returns the number of free log files, including spares and the prepared file, and how
-// many of them are the space reserve.
-func (a *allocator) freeFiles() (free, reserve int) {
+func (a *allocator) room() fileRoom {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.roomLocked()
 }
 
-func (a *allocator) roomLocked() (free, reserve int) {
-	free = len(a.mu.spares) + int((a.mu.limit-min(a.mu.limit, a.mu.planned))/a.fileSize)
-	if a.mu.next != nil {
-		free++
+func (a *allocator) roomLocked() fileRoom {
+	left := minus(a.mu.limit, a.mu.planned)
+	headroom := minus(a.mu.headroom, left%a.fileSize) // checkpoints can use what is too small for a file
+	r := fileRoom{free: a.sparesLocked() + int(left/a.fileSize), reserve: reserveOf(int(a.mu.limit / a.fileSize))}
+	if r.reserve > 0 { // on a disk too small for a reserve, rounding up could cost half the files
+		headroom += a.fileSize - 1
 	}
-	return free, reserveOf(int(a.mu.limit / a.fileSize))
+	r.headroom = int(headroom / a.fileSize)
+	return r
+}
+
+// sparesLocked counts the spares and the prepared file.
+func (a *allocator) sparesLocked() int {
+	if a.mu.next != nil {
+		return len(a.mu.spares) + 1
+	}
+	return len(a.mu.spares)
+}
+
+// unused returns the file system's free space, if it is known, and what deleting spares would add.
+func (a *allocator) unused() (free, spare block.ByteCount, known bool) {
+	space, err := a.fs.Space(a.dir)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return space.Free, block.ByteCount(a.sparesLocked()) * a.fileSize, err == nil
+}
+
+// yield deletes spares until the file system has size bytes free, and an eighth more if possible,
+// because size is an estimate. If the spares are not enough, it keeps them and returns false.
+func (a *allocator) yield(size block.ByteCount) bool {
+	free, spare, known := a.unused()
+	if known && free+spare < size {
+		return false
+	}
+	for known && free < size+size/8 && a.removeSpare() {
+		free += a.fileSize
+	}
+	return true
 }
 
 func newNonce() format.Nonce {
@@ -372,8 +408,8 @@ func (a *allocator) takeNext() *newFile {
 // which clients may not use. Only the zeroer calls prepare. Error kinds: NoSpace, Unavailable.
 func (a *allocator) prepare() (made bool, err error) {
 	a.mu.Lock()
-	free, reserve := a.roomLocked()
-	enough := len(a.mu.spares)+a.mu.making > 0 || a.mu.next != nil || !classClient.mayTake(free, reserve)
+	room := a.roomLocked()
+	enough := len(a.mu.spares)+a.mu.making > 0 || a.mu.next != nil || !room.allows(classClient)
 	a.mu.Unlock()
 	if enough {
 		return false, nil

@@ -117,6 +117,7 @@ func (g *Segment) weighLocked() {
 	x, p := &g.mu.index, &g.store.pager
 	x.Weigh()
 	g.mu.accounts.weighLeaves(x.Settled.Cached(), x.Settled.Unsaved())
+	g.mu.accounts.weighCheckpoint(g.checkpointSizeLocked())
 	x.Settled.Journal = p.short.Load()
 	if !x.Settled.Exact() || p.used() > p.budget.Load() {
 		p.wake.notify()

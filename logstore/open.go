@@ -86,6 +86,7 @@ func newStore(fsys vfs.FS, dir string, disk block.DiskID, cfg Config, lock inter
 	s.footerWriter = footerWriter{store: s, wake: newSignal()}
 	s.warmer = warmer{store: s, wake: newSignal()}
 	s.ckpt = checkpointer{store: s, wake: newSignal(), urgent: newSignal(), onDurable: s.cleaner.wake.notify}
+	s.allocator.headroom = s.ckpt.headroom
 	s.pager.init(s)
 	s.mu.segments = make(map[block.SegmentID]*Segment)
 	s.mu.byIndex = make(map[format.SegIndex]*Segment)
@@ -119,7 +120,10 @@ func (o opener) recover() error {
 	o.store.pager.trim()
 	r.reportMissing(gone)
 	o.noteLost(gone)
-	o.store.allocator.refreshLimit()
+	if c := &o.store.ckpt; c.durable() != 0 && len(o.store.Damage()) == 0 {
+		_ = c.removeLeftovers() // they may take the whole headroom; the first checkpoint tries again
+	}
+	o.store.ckpt.measure()
 	o.store.hot.lastSeq, o.store.hot.nextBatch = r.end.seq, r.end.batch+1
 	if o.store.cfg.ReadOnly {
 		return nil

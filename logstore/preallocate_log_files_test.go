@@ -32,9 +32,9 @@ func TestNextFileIsPreallocated(t *testing.T) {
 	cfg.FileSize = 4 * block.MiB
 	s := open(t, fs, cfg)
 	g := create(t, s, 1)
-	free, _ := s.allocator.freeFiles()
+	free := s.allocator.room().free
 	next := prepareNext(t, s)
-	if now, _ := s.allocator.freeFiles(); now != free {
+	if now := s.allocator.room().free; now != free {
 		t.Fatalf("%d files are free, %d when one of them is made", free, now)
 	}
 	if did, err := s.zeroer.fillNext(next); err != nil || !did {

@@ -16,6 +16,7 @@ type counters struct {
 	cleaned                          atomic.Uint64 // full lengths of files
 	recycled                         atomic.Uint64 // files
 	stalls                           atomic.Uint64 // flushes
+	failedCheckpoints                atomic.Uint64 // attempts
 	leafReads                        atomic.Uint64 // leaves
 }
 
@@ -51,6 +52,8 @@ type Stats struct {
 	// the leaves that were needed but not in memory.
 	IndexCache block.ByteCount
 	LeafReads  int
+	// FailedCheckpoints counts the attempts to write a checkpoint that failed.
+	FailedCheckpoints int
 }
 
 // StallAfter is the duration from which a flush counts as a stall.
@@ -77,8 +80,8 @@ func (s *Store) Stats() Stats {
 		Queued: queued, QueuedBytes: queuedBytes,
 		Batches: int(s.stats.batches.Load()), Records: int(s.stats.records.Load()),
 		Bytes: block.ByteCount(s.stats.bytes.Load()), Damages: int(s.stats.damages.Load()),
-		Checkpoints: int(s.ckpt.durable()),
-		Files:       len(s.files.Load().all), Spares: spares, Size: size,
+		Checkpoints: int(s.ckpt.durable()), FailedCheckpoints: int(c.failedCheckpoints.Load()),
+		Files: len(s.files.Load().all), Spares: spares, Size: size,
 	}
 }
 

@@ -24,6 +24,7 @@ type Settled struct {
 	uncounted map[int]bool     // the leaves whose journals have changes that are not counted
 	journaled int              // bytes of journals
 	bytes     [saving + 1]int  // of the leaves' blocks, by residence
+	loaded    int              // leaves with blocks in memory
 	evicted   int              // leaves
 	hand      int              // the leaf at which Evict continues
 
@@ -44,6 +45,9 @@ func (t *Settled) Files() FileCounts { return t.files }
 
 // Dirty returns the number of leaves that the next checkpoint has to write.
 func (t *Settled) Dirty() int { return t.dirty }
+
+// Leaves returns the number of leaves with blocks, which a full checkpoint has to write.
+func (t *Settled) Leaves() int { return t.loaded + t.evicted }
 
 // Memory returns the bytes that t uses.
 func (t *Settled) Memory() block.ByteCount {
@@ -353,6 +357,7 @@ func (t *Settled) setBlocks(l *leaf, blocks []entry) {
 	more := (cap(blocks) - cap(l.blocks)) * entrySize
 	t.table.memory += more
 	t.bytes[l.state] += more
+	t.loaded += min(cap(blocks), 1) - min(cap(l.blocks), 1)
 	l.blocks = blocks
 }
 
