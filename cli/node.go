@@ -46,6 +46,7 @@ type nodeJSON struct {
 	Pulls        catchUpJSON `json:"pulls"`
 	Version      string      `json:"version"`        // empty if not reported
 	Silent       float64     `json:"silent_seconds"` // since its last heartbeat, or since the leader was elected
+	SpaceNeeded  uint64      `json:"space_needed"`   // bytes that its file system lacks for checkpoints
 }
 
 // catchUpJSON is the progress of a node's segments in fetching missing data from other copies.
@@ -102,7 +103,7 @@ func toNodeJSON(n metadata.Node) nodeJSON {
 			Running: s.Running, Done: uint64(s.Done), Total: uint64(s.Total), Found: s.Found, Mended: s.Mended, Passes: s.Passes,
 			Began: formatRFC3339(s.Began), Ended: formatRFC3339(s.Ended), Next: formatRFC3339(s.Next),
 		},
-		Pulls: toCatchUpJSON(h.Pulls), Version: n.Version, Silent: n.Silent.Seconds(),
+		Pulls: toCatchUpJSON(h.Pulls), Version: n.Version, Silent: n.Silent.Seconds(), SpaceNeeded: uint64(h.SpaceNeeded),
 	}
 }
 

@@ -38,6 +38,7 @@ type DiskHealth struct {
 	IndexBlocks          int // data blocks in the index
 	IndexBytes           block.ByteCount
 	IndexLimit           block.ByteCount // limit on IndexBytes; 0 if none
+	SpaceNeeded          block.ByteCount // what the file system lacks for checkpoints and garbage collection
 
 	Stalls       int // flushes that took 100 ms or longer
 	LongestFlush time.Duration
@@ -92,7 +93,7 @@ func diskHealthToPB(h DiskHealth) *pb.DiskHealth {
 			Running: s.Running, Done: uint64(s.Done), Total: uint64(s.Total), Found: uint64(s.Found), Mended: uint64(s.Mended), Passes: uint64(s.Passes),
 			BeganNs: timeToPB(s.Began), EndedNs: timeToPB(s.Ended), NextNs: timeToPB(s.Next),
 		},
-		Pulls: h.Pulls.toPB(),
+		Pulls: h.Pulls.toPB(), SpaceNeeded: uint64(h.SpaceNeeded),
 	}
 }
 
@@ -112,7 +113,7 @@ func diskHealthFromPB(p *pb.DiskHealth) DiskHealth {
 			Found: int(s.GetFound()), Mended: int(s.GetMended()), Passes: int(s.GetPasses()),
 			Began: timeFromPB(s.GetBeganNs()), Ended: timeFromPB(s.GetEndedNs()), Next: timeFromPB(s.GetNextNs()),
 		},
-		Pulls: pullsFromPB(p.GetPulls()),
+		Pulls: pullsFromPB(p.GetPulls()), SpaceNeeded: block.ByteCount(p.GetSpaceNeeded()),
 	}
 }
 

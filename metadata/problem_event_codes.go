@@ -22,6 +22,7 @@ const (
 	ProblemDiskFilling     ProblemCode = "disk-filling"
 	ProblemDiskNearlyFull  ProblemCode = "disk-nearly-full"
 	ProblemDiskFull        ProblemCode = "disk-full"
+	ProblemCheckpointSpace ProblemCode = "checkpoint-space"
 	ProblemDiskSlow        ProblemCode = "disk-slow"
 	ProblemDiskDamaged     ProblemCode = "disk-damaged"
 	ProblemIndexMemory     ProblemCode = "index-memory"

@@ -77,6 +77,15 @@ groups:
           todo: "If several failed, look for a common cause first: their data is probably intact. Otherwise start a daemon on an empty directory with a new node id, then run `sextant node replace NODE`."
           runbook_url: https://github.com/sextantdisk/sextant/blob/main/docs/operating/troubleshooting.md#a-disk-has-failed
 
+      - alert: SextantCheckpointSpace
+        expr: count(sextant_space_needed_bytes > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disks that have no room for checkpoints, and will refuse writes: {{ $value }}"
+          todo: "`sextant status` names the nodes, and the space that each needs. Enlarge their file systems, or add nodes and run `sextant node drain NODE`."
+          runbook_url: https://github.com/sextantdisk/sextant/blob/main/docs/operating/troubleshooting.md#a-disk-has-no-room-for-checkpoints
+
       - alert: SextantGatewayGone
         expr: max(sextant_volumes_without_gateway) > 0
         for: 1m
@@ -145,7 +154,7 @@ groups:
       - alert: SextantSevereProblem
         expr: |
           max(sextant_problems{severe="true"}) > 0
-          unless on () ALERTS{alertname=~"Sextant(WritesWait|NoReserve|NodesDown|DiskFailed|DiskIll|DiskFills)"}
+          unless on () ALERTS{alertname=~"Sextant(WritesWait|NoReserve|NodesDown|DiskFailed|DiskIll|DiskFills|CheckpointSpace)"}
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -142,6 +142,23 @@ tests:
       - {series: 'sextant_log_failed{daemon="segment-1",instance="dev"}', values: '0x20'}
     alert_rule_test: [{alertname: SextantDiskFailed, eval_time: 10m}]
 
+  - name: a disk has no room for checkpoints
+    interval: 1m
+    input_series:
+      - {series: 'sextant_metadata_serving{instance="m1"}', values: '1x20'}
+      - {series: 'sextant_space_needed_bytes{instance="s1"}', values: '1048576x20'}
+      - {series: 'sextant_problems{instance="m1",severe="true"}', values: '1x20'}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples: [{labels: 'ALERTS{alertname="SextantCheckpointSpace",alertstate="firing",severity="warning"}', value: 1}]
+
+  - name: a disk regains its room for checkpoints
+    interval: 1m
+    input_series:
+      - {series: 'sextant_metadata_serving{instance="m1"}', values: '1x20'}
+      - {series: 'sextant_space_needed_bytes{instance="s1"}', values: '1048576x3 0x16'}
+    alert_rule_test: [{alertname: SextantCheckpointSpace, eval_time: 6m}]
+
   - name: a gateway is gone
     interval: 1m
     input_series:

@@ -263,6 +263,9 @@ func nodeProblems(st metadata.Status, n metadata.Node) (all []metadata.Problem) 
 		all = append(all, nodeProblem(metadata.ProblemNodeNoAddress, n.ID, "has no address: another node has since registered the same one",
 			"give each node its own address, and restart this one"))
 	}
+	if n.Up && n.Health.SpaceNeeded > 0 && n.Health.Failed == "" {
+		all = append(all, checkpointSpace(n))
+	}
 	percent := 0
 	if n.Capacity >= 100 {
 		percent = int(n.Used / (n.Capacity / 100))
@@ -297,6 +300,16 @@ func nodeProblems(st metadata.Status, n metadata.Node) (all []metadata.Problem) 
 		all = append(all, nodeProblem(metadata.ProblemNodeDrained, n.ID, "is drained: it has no segments left", "to finish, run: "+removeCommand(n.ID)))
 	}
 	return all
+}
+
+// checkpointSpace reports a node whose file system is too full for checkpoints. Equal disks get
+// there together, so the advice is to drain the node, which keeps its copies until they have moved.
+func checkpointSpace(n metadata.Node) metadata.Problem {
+	h := &n.Health
+	return severe(nodeProblem(metadata.ProblemCheckpointSpace, n.ID,
+		fmt.Sprintf("needs %v more space at %s for checkpoints and garbage collection; without them it stops accepting writes", h.SpaceNeeded, h.Folder),
+		fmt.Sprintf("enlarge the file system, or remove other programs' files from it; the node then recovers automatically; "+
+			"otherwise add a node in zone %s, and drain this one: `sextant node drain %s`", n.Zone, n.ID)))
 }
 
 // indexPercent returns how much of a node's index memory limit is in use, in percent.

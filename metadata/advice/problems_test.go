@@ -152,6 +152,9 @@ func TestProblems(t *testing.T) {
 			st.Nodes = append(st.Nodes, st.Nodes[0])
 			st.Nodes[6].Used, st.Nodes[6].Health = block.TiB*95/100, metadata.DiskHealth{Fullness: metadata.DiskFull, Folder: "/srv/a1"}
 		}, false, []string{"!node a1: its disk at /srv/a1 is full (95% used) and refuses writes"}},
+		"no space for a checkpoint": {func(st *metadata.Status) {
+			st.Nodes[0].Health = metadata.DiskHealth{SpaceNeeded: 3 * block.GiB, Folder: "/srv/a1"}
+		}, false, []string{"!node a1: needs 3GiB more space at /srv/a1 for checkpoints"}},
 		"full of memory": {func(st *metadata.Status) {
 			st.Nodes = append(st.Nodes, st.Nodes[0])
 			st.Nodes[6].Used, st.Nodes[6].Health = block.TiB*5/100, metadata.DiskHealth{Fullness: metadata.DiskFull, IndexBytes: 91 * block.MiB, IndexLimit: 100 * block.MiB}

@@ -1467,8 +1467,9 @@ type DiskHealth struct {
 	Unmended       uint64                 `protobuf:"varint,11,opt,name=unmended,proto3" json:"unmended,omitempty"` // damaged locations that are not repaired yet
 	Scrub          *Scrub                 `protobuf:"bytes,12,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	Pulls          *Pulls                 `protobuf:"bytes,13,opt,name=pulls,proto3" json:"pulls,omitempty"`
-	IndexLimit     uint64                 `protobuf:"varint,14,opt,name=index_limit,json=indexLimit,proto3" json:"index_limit,omitempty"` // limit for index_bytes; 0: none
-	FlushNs        int64                  `protobuf:"varint,15,opt,name=flush_ns,json=flushNs,proto3" json:"flush_ns,omitempty"`          // recent duration of the flush that an arriving write finds in progress; 0: unknown
+	IndexLimit     uint64                 `protobuf:"varint,14,opt,name=index_limit,json=indexLimit,proto3" json:"index_limit,omitempty"`    // limit for index_bytes; 0: none
+	FlushNs        int64                  `protobuf:"varint,15,opt,name=flush_ns,json=flushNs,proto3" json:"flush_ns,omitempty"`             // recent duration of the flush that an arriving write finds in progress; 0: unknown
+	SpaceNeeded    uint64                 `protobuf:"varint,16,opt,name=space_needed,json=spaceNeeded,proto3" json:"space_needed,omitempty"` // bytes that the file system lacks for checkpoints and garbage collection
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1604,6 +1605,13 @@ func (x *DiskHealth) GetIndexLimit() uint64 {
 func (x *DiskHealth) GetFlushNs() int64 {
 	if x != nil {
 		return x.FlushNs
+	}
+	return 0
+}
+
+func (x *DiskHealth) GetSpaceNeeded() uint64 {
+	if x != nil {
+		return x.SpaceNeeded
 	}
 	return 0
 }
@@ -10984,7 +10992,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x16\n" +
 	"\x06copies\x18\x02 \x01(\rR\x06copies\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12\x18\n" +
-	"\apartial\x18\x04 \x01(\rR\apartial\"\xde\x03\n" +
+	"\apartial\x18\x04 \x01(\rR\apartial\"\x81\x04\n" +
 	"\n" +
 	"DiskHealth\x12\x16\n" +
 	"\x06folder\x18\x01 \x01(\tR\x06folder\x12\x16\n" +
@@ -11004,7 +11012,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x05pulls\x18\r \x01(\v2\x1a.sextant.metadata.v1.PullsR\x05pulls\x12\x1f\n" +
 	"\vindex_limit\x18\x0e \x01(\x04R\n" +
 	"indexLimit\x12\x19\n" +
-	"\bflush_ns\x18\x0f \x01(\x03R\aflushNs\"\x96\x01\n" +
+	"\bflush_ns\x18\x0f \x01(\x03R\aflushNs\x12!\n" +
+	"\fspace_needed\x18\x10 \x01(\x04R\vspaceNeeded\"\x96\x01\n" +
 	"\x05Pulls\x12\x1a\n" +
 	"\bsegments\x18\x01 \x01(\x04R\bsegments\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\x04R\arecords\x12\x16\n" +
