@@ -83,10 +83,11 @@ func (c *checkpointer) headroom() block.ByteCount {
 	return headroomFor(c.fullSize(), loaded(&c.space.stored), loaded(&c.space.running))
 }
 
-// headroomFor allows for three full checkpoints, because two are kept while the next is written.
-// Obsolete leaves can make the stored ones larger than two, and the next must fit even then.
+// headroomFor allows for four full checkpoints: two are kept while the next is written, and the older
+// often needs a few leaves from the part before it. If the stored ones take even more, the next must
+// still fit.
 func headroomFor(full, stored, running block.ByteCount) block.ByteCount {
-	return minus(max(full, minus(3*full, stored)), running)
+	return minus(max(full, minus(4*full, stored)), running)
 }
 
 func minus(a, b block.ByteCount) block.ByteCount { return a - min(a, b) }
@@ -185,8 +186,15 @@ func (c *checkpointer) dropOlder() error {
 		return err
 	}
 	c.manifests[c.slot] = nil
-	defer c.measure()
-	return c.removeUnreferenced()
+	return c.releaseUnreferenced()
+}
+
+// releaseUnreferenced calls removeUnreferenced, and accounts for the space that it frees.
+func (c *checkpointer) releaseUnreferenced() error {
+	return c.store.allocator.pauseRefresh(func() error {
+		defer c.measure()
+		return c.removeUnreferenced()
+	})
 }
 
 // noteNoSpace records how much space a checkpoint lacked when it failed with err. That includes the

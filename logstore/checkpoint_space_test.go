@@ -302,7 +302,7 @@ func TestCheckpointUsesSpaceThatIsNotReported(t *testing.T) {
 
 func TestCapacityExcludesRoomForCheckpoints(t *testing.T) {
 	b := sparseStore(t, cleaning())
-	const disk, three = 16 * block.MiB, 3 * 100 * ckpt.LeafSize
+	const disk, four = 16 * block.MiB, 4 * 100 * ckpt.LeafSize
 	check := func(when string, s *Store, want block.ByteCount) {
 		t.Helper()
 		s.allocator.refreshLimit()
@@ -310,15 +310,15 @@ func TestCapacityExcludesRoomForCheckpoints(t *testing.T) {
 			t.Errorf("%s: %+v, want a capacity of about %v", when, sp, want)
 		}
 	}
-	for range 3 {
-		check("between checkpoints", b.s, disk-three)
-		b.touch(100)
+	for round := range 4 {
+		check("between checkpoints", b.s, disk-four)
+		b.touch(99 - round) // the other leaves keep the previous part in use
 		checkpoint(t, b.s)
 	}
 	b.cfg.IndexCache = 1
-	check("with evicted leaves", b.afterCrash(0).s, disk-three)
+	check("with evicted leaves", b.afterCrash(0).s, disk-four)
 	b.cfg.Capacity = disk - block.MiB
-	check("with some room beyond the capacity", b.afterCrash(0).s, disk-three)
+	check("with some room beyond the capacity", b.afterCrash(0).s, disk-four)
 	b.cfg.Capacity = disk / 2
 	check("with enough room beyond the capacity", b.afterCrash(0).s, disk/2)
 	g := segment(t, b.s, 1)

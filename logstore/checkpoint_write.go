@@ -58,7 +58,7 @@ func (c *checkpointer) take(stop <-chan struct{}) error {
 	s.cfg.Logger.Debug("checkpoint", "disk", s.disk, "generation", uint32(g), "leaves", len(snap.frozen),
 		"state", m.StateLength, "parts", len(parts), "took", s.cfg.Clock.Now().Sub(was))
 	c.end(m)
-	return c.removeUnreferenced()
+	return c.releaseUnreferenced()
 }
 
 // partsAfter returns the leaf files that are in use once generation g has written the leaves of snap.
@@ -130,8 +130,11 @@ func (c *checkpointer) writeLeaves(g ckpt.Generation, snap *snapshot, stop <-cha
 	r := c.store.allocator
 	return r.withFile(name, vfs.Create|r.mode, func(w vfs.File) error {
 		size := ckpt.LeavesSize(len(snap.frozen))
-		c.space.running.Add(uint64(size))
-		if err := w.Allocate(size); err != nil {
+		err := r.pauseRefresh(func() error {
+			c.space.running.Add(uint64(size))
+			return w.Allocate(size)
+		})
+		if err != nil {
 			return diskError(err, "allocating space for", name)
 		}
 		if err := c.writeChunks(w, name, g, snap, stop); err != nil {

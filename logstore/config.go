@@ -44,7 +44,7 @@ type Config struct {
 	// Capacity is below 128 GiB.
 	FileSize block.ByteCount
 	// Capacity limits the total size of the log files. 0 means that only the disk limits it.
-	// Checkpoints take about 1 % in addition, or reduce the capacity if the file system lacks that.
+	// Checkpoints take about 1.2 % in addition, or reduce the capacity if the file system lacks that.
 	Capacity block.ByteCount
 	// MaxBatchBytes limits the payload that is written per flush.
 	MaxBatchBytes block.ByteCount

@@ -54,6 +54,8 @@ type allocator struct {
 		// headroom is the part of limit that clients must leave to checkpoints. Free space beyond the
 		// capacity reduces it.
 		headroom block.ByteCount
+		// pauses counts the starts and ends of pauseRefresh, so it is odd during one.
+		pauses uint64
 		// lastSeq is the highest number that any log file has had.
 		lastSeq format.FileSeq
 	}
@@ -61,10 +63,16 @@ type allocator struct {
 
 // refreshLimit updates the limit and the headroom from the file system's free space.
 func (a *allocator) refreshLimit() {
+	a.mu.Lock()
+	pauses := a.mu.pauses
+	a.mu.Unlock()
 	space, err := a.fs.Space(a.dir)
 	headroom := a.headroom()
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if pauses%2 == 1 || pauses != a.mu.pauses {
+		return
+	}
 	limit := a.mu.planned + space.Free
 	if err != nil { // fall back on the configured capacity
 		limit = math.MaxInt64
@@ -73,6 +81,22 @@ func (a *allocator) refreshLimit() {
 		limit, headroom = a.capacity, minus(headroom, limit-a.capacity)
 	}
 	a.mu.limit, a.mu.headroom = limit, headroom
+}
+
+// pauseRefresh keeps the limit and the headroom as they are while fn changes both the free space and
+// the checkpoints' account of it. Clients that saw only one change could take the headroom. Calls
+// must not overlap.
+func (a *allocator) pauseRefresh(fn func() error) error {
+	count := func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.mu.pauses++
+	}
+	count()
+	err := fn()
+	count()
+	a.refreshLimit()
+	return err
 }
 
 func (a *allocator) limit() (limit, headroom block.ByteCount) {
