@@ -46,11 +46,16 @@ func TestEvictedLeafServesReadsAndMaps(t *testing.T) {
 	}
 }
 
-// The log cannot rebuild a trimmed leaf of a segment that has copied blocks from peers.
+// The log does not show whether a zeroing found its leaf empty, and was ignored. If that entry and another
+// are damaged, nothing confirms the rebuilt leaf of a segment that has copied blocks from peers.
 func TestLostLeafIsRefilledFromAPeer(t *testing.T) {
 	t.Parallel()
-	first, second := record(lsn(1, 2), lsn(1, 1), 5, data('a', 2)), wire.Record{Type: wire.RecordTrim, LSN: lsn(1, 3), Prev: lsn(1, 2), Block: 6, Count: 1}
-	d, c, log, evicted := pagedDaemon(t, first)
+	zeroing := wire.Record{Type: wire.RecordZero, LSN: lsn(1, 2), Prev: lsn(1, 1), Block: 7, Count: 1}
+	first, second := record(lsn(1, 3), lsn(1, 2), 5, data('a', 2)), wire.Record{Type: wire.RecordTrim, LSN: lsn(1, 4), Prev: lsn(1, 3), Block: 6, Count: 1}
+	d, c, log, evicted := pagedDaemon(t, zeroing)
+	c.send(records(1, first))
+	c.ack()
+	testutil.Must(t, log.SetFloor(first.LSN))
 	testutil.Must(t, log.BeginHydration())
 	testutil.Must(t, log.Hydrate(first.LSN))
 	evicted()
@@ -59,6 +64,7 @@ func TestLostLeafIsRefilledFromAPeer(t *testing.T) {
 	for _, name := range names {
 		if strings.HasPrefix(name, format.LeavesPrefix) {
 			d.disk.Damage("/data/log/"+name, 5*8, 1)
+			d.disk.Damage("/data/log/"+name, 7*8, 1)
 		}
 	}
 	c.send(records(1, second))
@@ -68,7 +74,7 @@ func TestLostLeafIsRefilledFromAPeer(t *testing.T) {
 	c.send(read(1, second.LSN, 5, 1))
 	c.refused(block.Corrupt)
 
-	other, peer := peerWith(t, opening(lsn(1, 1), 0), first, second)
+	other, peer := peerWith(t, opening(lsn(1, 1), 0), zeroing, first, second)
 	testutil.Must(t, other.segments.all()[0].log.SetFloor(second.LSN))
 	d.reg.set(func() { d.reg.peers = []wireclient.Peer{peer} })
 	d.pass("the blocks are repaired", scrubPoll, func() bool { return len(log.Bad()) == 0 })
