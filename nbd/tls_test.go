@@ -271,7 +271,7 @@ func TestRefusalsAreExplained(t *testing.T) {
 			`both sides need files from the same CA; if that CA is an intermediate, append its certificate`: short,
 		`from a CA (\"theirs\") that is not in`: with(func(dir string) { foreign.Client(dir) }),
 		", and the date here is":                with(func(dir string) { ca.Client(dir, certstest.Expired) }),
-		"it does not accept this gateway (tls":  {ServerName: "elsewhere"},
+		"it does not accept this gateway (tls":  {ServerName: "elsewhere", RootCAs: x509.NewCertPool()},
 		"is not TLS":                            nil,
 	} {
 		log := &logBuffer{}
