@@ -66,7 +66,13 @@ func (h *Host) Do(f func() error) error { return onThread(h.Enter, f) }
 func onThread(all ...func() error) error {
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
+		runtime.LockOSThread() // a locked thread exits with its goroutine
+		if unix.Gettid() == unix.Getpid() {
+			// The main thread never exits, and would stay in the namespace. Occupy it, to get another.
+			defer runtime.UnlockOSThread()
+			done <- onThread(all...)
+			return
+		}
 		for _, f := range all {
 			if err := f(); err != nil {
 				done <- err
