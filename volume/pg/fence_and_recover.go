@@ -1,6 +1,8 @@
 package pg
 
 import (
+	"slices"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/volume/quorum"
@@ -49,7 +51,7 @@ func (m *Machine) tryRecover(now Time) {
 	case mutant.On(mutant.OpenWithoutAllSurvivors):
 	case point < m.cfg.Reached:
 		return // a member had a higher SCL when the metadata service was lost (D14)
-	case m.cfg.GivenUp > 0 && point.Epoch() <= m.cfg.GivenUp && !m.cfg.Quorum.All(m.fenced):
+	case m.cfg.GivenUp > 0 && point.Epoch() <= m.cfg.GivenUp && !m.cfg.Quorum.All(m.fenced|m.uncreated()):
 		return // an unfenced member could still give a former writer a write quorum (R30)
 	}
 	m.fencedAt = min(m.fencedAt, now)
@@ -70,6 +72,19 @@ func (m *Machine) tryRecover(now Time) {
 			m.resync(now, quorum.Member(i), &a, true)
 		}
 	}
+}
+
+// uncreated returns the joining and leaving members whose disks have no room to create their segments.
+// They have no data, and would never answer the fence (D15).
+func (m *Machine) uncreated() (all quorum.Votes) {
+	for i := range m.members {
+		mb, member := &m.members[i], quorum.Member(i)
+		omits := func(s quorum.Set) bool { return !slices.Contains(s.Members, member) }
+		if mb.state == Refusing && mb.createFailed && slices.ContainsFunc(m.cfg.Quorum.Sets, omits) {
+			all = all.Add(member)
+		}
+	}
+	return all
 }
 
 // AbandonPlacement stops a new group from opening on its current nodes, so that the metadata

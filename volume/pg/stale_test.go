@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/volume/quorum"
 	"github.com/sextantdisk/sextant/wire"
 )
 
@@ -204,6 +205,28 @@ func TestR30AllRemainingMembersAreFenced(t *testing.T) {
 		}
 		w.wait(FenceGrace)
 		w.wantPhase(Opening)
+	}
+}
+
+// A disk above place-up-to creates no copy. A group that was changing at a metadata recovery must not
+// wait for the joining or leaving copy there, but does wait for any that may have data.
+func TestD15OpensWithoutMovingCopyThatCannotBeCreated(t *testing.T) {
+	for absent := range quorum.Member(len(allMembers) + 1) {
+		for _, kind := range []block.Kind{block.NoSpace, block.Unavailable} {
+			w := opening(t)
+			w.m.cfg.GivenUp = epoch - 1
+			all := append(slices.Clone(allMembers), quorum.Member(len(allMembers)))
+			w.start(all...)
+			w.ack(old(8), slices.Delete(all, int(absent), int(absent)+1)...)
+			for range 2 {
+				w.refuse(absent, wire.Refuse{Kind: kind})
+				w.wait(RetryEvery)
+			}
+			moves := slices.Contains(allMembers, absent) != slices.Contains(newSix, absent)
+			if opens := w.m.Phase() == Opening; opens != (moves && kind == block.NoSpace) {
+				t.Errorf("member %d refuses with %v, and the phase is %v", absent, kind, w.m.Phase())
+			}
+		}
 	}
 }
 
