@@ -150,7 +150,7 @@ func (g *group) fencesAll() bool {
 	if g.givenUp == 0 {
 		return false
 	}
-	_, unopened := slices.BinarySearch(g.volume.Unopened(), g.index)
+	_, unopened := slices.BinarySearch(g.volume.unopened, g.index) // the last report still holds after a close
 	return unopened || g.volume.epoch <= g.givenUp
 }
 

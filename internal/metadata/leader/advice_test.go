@@ -186,6 +186,10 @@ func TestD15AdviceForAGroupThatFencesEveryCopy(t *testing.T) {
 		if d.must(nil, d.c.OpenDone(within(t), d.v.ID, epoch, []block.PGIndex{0})); !trusts() {
 			t.Errorf("the group is not open: %v", d.n.Status().Problems)
 		}
+		if d.must(nil, d.c.CloseVolume(within(t), metadata.CloseRequest{Volume: d.v.ID, Epoch: epoch})); !trusts() {
+			t.Errorf("the client has given up: %v", d.n.Status().Problems)
+		}
+		epoch = open(t, d.c, "v", "g1").Volume.Epoch
 		if d.must(nil, d.c.OpenDone(within(t), d.v.ID, epoch, nil)); trusts() {
 			t.Errorf("the group is open: %v", d.n.Status().Problems)
 		}
