@@ -169,3 +169,29 @@ func TestK62CopyIncludesNeededBackupMarkedForDeletion(t *testing.T) {
 		}
 	})
 }
+
+// Gateways of v0.3.0 delete backups that another cluster needs. The copy then has the only data, and
+// must keep all of it, also what is needed only through another deleted backup.
+func TestK62CopyKeepsOriginsOfNeededBackup(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		clone := f.Create("clone", f.former)
+		other, _ := f.failOver(2, f.origin(f.ID, clone.ID, f.Upload(clone, 1)[0].Point), true)
+		testutil.Must(t, f.Meta.DeleteVolume(t.Context(), clone.Name, true))
+		to := backuptest.NewStore("second")
+		copyLater := func() {
+			t.Helper()
+			f.Sleep(48 * time.Hour)
+			testutil.Must(t, f.publish(t.Context()))
+			testutil.Must(t, mirror.New(mirror.Config{From: f.Store, To: to, Clock: f.Clock, KeepObsolete: time.Hour}).Copy(t.Context()).Err())
+			testutil.Must(t, f.open(to, other))
+		}
+		for _, id := range []block.VolumeID{clone.ID, f.former.Volume} {
+			copyLater()
+			_, err := purge.Backup(t.Context(), purge.Env{Records: f.Records, Gate: f.Gate, Store: f.Store, Publish: f.publish}, id, record.Requested)
+			testutil.Must(t, err)
+		}
+		for range 3 {
+			copyLater()
+		}
+	})
+}

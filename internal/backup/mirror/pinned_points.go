@@ -34,17 +34,26 @@ func (v *volume) snapshotKey(name string) objstore.Key {
 }
 
 // distributePins tells each volume which of its restore points the copies of its clones need. A
-// deleted clone whose backup the source has dropped pins nothing, or its origin could never be compacted.
+// deleted clone whose backup the source has dropped pins nothing, or its origin could never be compacted,
+// unless that clone is itself pinned (K62).
 func (c *Copier) distributePins(all []*volume) {
 	for _, v := range all {
 		v.pins, v.wanted = nil, nil
 	}
-	for _, v := range all {
-		for _, o := range v.origins {
-			if parent := c.volumes[pack.Root(o.Cluster, o.Volume)]; parent != nil && !v.erased && (len(v.listed) > 0 || !v.retired()) {
-				parent.pins = append(parent.pins, originPoint(o))
+	kept := func(v *volume) bool { return !v.erased && (len(v.listed) > 0 || !v.retired()) }
+	for todo := sliceutil.Filter(all, kept); len(todo) > 0; todo = todo[1:] {
+		for _, o := range todo[0].origins {
+			parent := c.volumes[pack.Root(o.Cluster, o.Volume)]
+			if parent == nil {
+				continue
 			}
+			if len(parent.pins) == 0 && !kept(parent) {
+				todo = append(todo, parent)
+			}
+			parent.pins = append(parent.pins, originPoint(o))
 		}
+	}
+	for _, v := range all {
 		for _, o := range v.awaited {
 			if parent := c.volumes[pack.Root(o.Cluster, o.Volume)]; parent != nil {
 				parent.wanted = append(parent.wanted, originPoint(o))
