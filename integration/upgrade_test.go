@@ -14,6 +14,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/release"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // releasedCommit is v0.1.0, the oldest release whose daemons this build must interoperate with.
@@ -108,7 +109,7 @@ func upgradeAndCrash(t *testing.T, program, old, shown string) (*cluster.Cluster
 		}
 		runFor(t, tester, 100)
 	}
-	if stall := tester.Counts().LongestStall; stall > 5*time.Second {
+	if stall := tester.Counts().LongestStall; stall > testutil.Limit(5*time.Second) {
 		t.Errorf("the client had no answer for %v", stall)
 	}
 	if err := stop(); err != nil {
