@@ -357,7 +357,8 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 	}
 	copied := d.Type == format.TypeCopy || d.Type == format.TypeReloc && d.Prev == d.LSN
 	c.copied = c.copied || copied || d.Type == format.TypeHydrate
-	if !c.settled.has(d.LSN) || len(r.Sums) == 0 && !d.Wipes() && !copied || d.Type == format.TypeConfig {
+	settled := c.settled.has(d.LSN)
+	if !copied && (!settled || len(r.Sums) == 0 && !d.Wipes()) || d.Type == format.TypeConfig {
 		return
 	}
 	flags := format.LocZero
@@ -370,6 +371,10 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 		low, high := max(first, no*leafBlocks), min(end, (no+1)*leafBlocks)
 		if low >= high {
 			break
+		}
+		if !settled { // a copy enters the leaf at once, even from above the floor
+			c.incomplete = true
+			return
 		}
 		// A moved or copied block does not carry the LSN of its write.
 		last := c.history[no].SavedLSN

@@ -372,3 +372,31 @@ func TestCountBadReadsNoLeaves(t *testing.T) {
 		t.Errorf("CountBad() = %d, want the %d blocks of an evicted leaf", got, want)
 	}
 }
+
+// The scan of the log omits blocks that were copied from above the floor, so it agrees with a leaf of
+// such blocks that the disk has zeroed. The counts do not show that if the next leaf is lost too.
+func TestZeroedLeafOfCopiedBlocksDoesNotBecomeAHole(t *testing.T) {
+	disk := memfs.New(0)
+	s := open(t, disk, paged(1))
+	g, cut := create(t, s, 1), lsn(1, 9)
+	must(t, g.BeginHydration())
+	for _, b := range []block.Index{0, leafBlocks} {
+		r := write(cut, 0, b, 8)
+		must(t, g.EnqueueCopy([]CopyRun{
+			{Block: b, Count: 8, Kind: RunData, Cut: cut, MaxLSN: cut, Sums: r.Sums, Payload: r.Payload},
+			{Block: b + 8, Count: leafBlocks - 8, Kind: RunHole, Cut: cut, MaxLSN: cut},
+		}).Wait())
+	}
+	checkpoint(t, s)
+	s.pager.step()
+	must(t, s.ckpt.writeFile(ckpt.LeavesName(s.ckpt.durable()), 0, make([]byte, 2*format.PageSize)))
+	if n := scrubLeaves(t, s); n != 2 {
+		t.Fatalf("the scrub found %d damaged leaves, want 2", n)
+	}
+	s.cleaner.rebuildLeaves(nil)
+	must(t, g.Hydrate(cut))
+	res := ReadResult{Buf: make([]byte, block.Size)}
+	if err := g.ReadAt(cut, 0, 1, &res); block.KindOf(err) != block.Corrupt {
+		t.Errorf("a lost block reads as %+v, with error %v", res.Runs, err)
+	}
+}
