@@ -130,6 +130,8 @@ type writeThrottle struct {
 	// credit is the bytes that the cleaner has freed minus the bytes that clients have written since
 	// throttling began. It stays between minCredit and maxCredit.
 	credit atomic.Int64
+	// halved is set while clients get only half of what the cleaner frees (allocator.waiveShortfall).
+	halved atomic.Bool
 	// suspended is set while the cleaner logs which files it has emptied. Throttling that write
 	// would delay the reuse of those files.
 	suspended     atomic.Bool
@@ -156,6 +158,9 @@ func (t *writeThrottle) set(on bool) {
 
 func (t *writeThrottle) addCredit(n block.ByteCount) {
 	t.progressCount.Add(1)
+	if t.halved.Load() {
+		n /= 2
+	}
 	if t.on.Load() && t.credit.Add(int64(n)) > maxCredit {
 		t.credit.Store(maxCredit)
 	}

@@ -3,6 +3,7 @@ package logstore
 import (
 	"errors"
 	"io/fs"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -201,6 +202,7 @@ func (c *checkpointer) releaseUnreferenced() error {
 // space reserve, without which the cleaner could not use the checkpoint.
 func (c *checkpointer) noteNoSpace(err error) {
 	s := c.store
+	s.allocator.reduceWaiver(math.MaxInt) // the checkpoint needs all that the cleaner can still free
 	lacking := c.nextSize(nil) + block.ByteCount(s.allocator.room().reserve)*s.cfg.FileSize
 	if free, spare, known := s.allocator.unused(); known && errors.Is(err, errNoRoom) {
 		lacking = minus(lacking, free+spare)

@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
 	"github.com/sextantdisk/sextant/logstore/ckpt"
 	"github.com/sextantdisk/sextant/logstore/format"
+	"github.com/sextantdisk/sextant/logstore/reclaim"
 )
 
 // burnIn overwrites random extents in a store that has its own file system, and no capacity. The
@@ -327,4 +328,37 @@ func TestCapacityExcludesRoomForCheckpoints(t *testing.T) {
 	checkpoint(t, b.s)
 	checkpoint(t, b.s)
 	check("after a trim", b.s, disk)
+}
+
+// v0.3.0 keeps fewer files free than the headroom, and all disks are upgraded within minutes. On 8 TB
+// the cleaner must then free tens of GB, which writes cannot wait for.
+func TestUpgradedDiskTakesWritesWhileItGainsHeadroom(t *testing.T) {
+	t.Parallel()
+	old := newBurnIn(t, cleaning(), 256, 8)
+	old.s.allocator.headroom, old.owners = func() block.ByteCount { return 0 }, make([]block.LSN, 300)
+	old.touch(len(old.owners))
+	for old.s.allocator.room().free > 20 {
+		old.mustOverwrite(1)
+	}
+	checkpoint(t, old.s)
+	b := old.afterCrash(0)
+	shortfall := func() int { r := b.s.allocator.room(); return r.withheld() - r.free }
+	if shortfall() < 2*reclaim.MostTogether {
+		t.Fatalf("the disk lacks only %d files: the test proves nothing", shortfall())
+	}
+	for writes := 0; shortfall() > 0; writes++ {
+		before := shortfall()
+		b.mustOverwrite(1)
+		if gained := before - shortfall(); gained > reclaim.MostTogether { // what one step of the cleaner can free
+			t.Fatalf("write %d waited until the cleaner had gained %d files", writes, gained)
+		}
+		if writes == 10 {
+			b = b.afterCrash(0)
+		}
+		if writes == 300 {
+			t.Fatalf("clients take all that the cleaner frees: %+v", b.s.allocator.room())
+		}
+	}
+	b.mustOverwrite(100)
+	b.verify()
 }

@@ -57,6 +57,9 @@ func (c *checkpointer) take(stop <-chan struct{}) error {
 	c.slot = 1 - c.slot
 	s.cfg.Logger.Debug("checkpoint", "disk", s.disk, "generation", uint32(g), "leaves", len(snap.frozen),
 		"state", m.StateLength, "parts", len(parts), "took", s.cfg.Clock.Now().Sub(was))
+	if c.space.lacking.Load() > 0 {
+		defer s.allocator.waiveShortfall() // noteNoSpace has ended the waiver
+	}
 	c.end(m)
 	return c.releaseUnreferenced()
 }

@@ -132,6 +132,7 @@ func (c *cleaner) updateRoom() reclaim.Room {
 	r.Coming += c.mu.returning
 	c.mu.room = r
 	c.mu.Unlock()
+	s.throttle.halved.Store(files.waived > 0)
 	s.throttle.set(r.Brake())
 	return r
 }

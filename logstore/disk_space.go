@@ -159,16 +159,17 @@ type fileRoom struct {
 	free     int
 	reserve  int // the size of the space reserve
 	headroom int // further files whose space is kept for checkpoints
+	waived   int // the part of headroom that clients need not wait for; see allocator.waiveShortfall
 }
 
-// withheld returns the number of free files that clients may not use.
+// withheld returns the number of files that the cleaner must keep free.
 func (r fileRoom) withheld() int { return r.reserve + r.headroom }
 
 // allows reports whether a writer of class c may take a log file. Only clients must leave the
 // headroom: a disk that lacks it needs the cleaner and trims to regain it.
 func (r fileRoom) allows(c writerClass) bool {
 	if c == classClient {
-		return c.mayTake(r.free, r.withheld())
+		return c.mayTake(r.free, r.withheld()-r.waived)
 	}
 	return c.mayTake(r.free, r.reserve)
 }

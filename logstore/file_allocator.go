@@ -54,6 +54,8 @@ type allocator struct {
 		// headroom is the part of limit that clients must leave to checkpoints. Free space beyond the
 		// capacity reduces it.
 		headroom block.ByteCount
+		// waived is the number of files of headroom that clients need not wait for.
+		waived int
 		// pauses counts the starts and ends of pauseRefresh, so it is odd during one.
 		pauses uint64
 		// lastSeq is the highest number that any log file has had.
@@ -81,6 +83,25 @@ func (a *allocator) refreshLimit() {
 		limit, headroom = a.capacity, minus(headroom, limit-a.capacity)
 	}
 	a.mu.limit, a.mu.headroom = limit, headroom
+	if r := a.roomLocked(); r.free > r.withheld() {
+		a.mu.waived = 0
+	}
+}
+
+// waiveShortfall lets clients write before the cleaner has freed the headroom that is missing now,
+// which is tens of GB on an 8 TB disk that v0.3.0 has used. They get none of the files that are free
+// now. Each file that they take also reduces the waiver by one, so they get half of what is freed.
+func (a *allocator) waiveShortfall() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	r := a.roomLocked()
+	a.mu.waived = max(0, min(r.headroom, r.withheld()-r.free))
+}
+
+func (a *allocator) reduceWaiver(files int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.waived -= min(a.mu.waived, files)
 }
 
 // pauseRefresh keeps the limit and the headroom as they are while fn changes both the free space and
@@ -213,6 +234,8 @@ func (a *allocator) newHead(h format.FileHeader, class writerClass) (head, error
 		a.setNext(&b)
 	case err != nil:
 		a.discard(b)
+	case h.Kind == format.Hot:
+		a.reduceWaiver(1)
 	}
 	hd.reserved = !room.allows(classClient)
 	return hd, err
@@ -271,6 +294,7 @@ func (a *allocator) roomLocked() fileRoom {
 		headroom += a.fileSize - 1
 	}
 	r.headroom = int(headroom / a.fileSize)
+	r.waived = min(a.mu.waived, r.headroom)
 	return r
 }
 

@@ -124,6 +124,7 @@ func (o opener) recover() error {
 		_ = c.removeLeftovers() // they may take the whole headroom; the first checkpoint tries again
 	}
 	o.store.ckpt.measure()
+	o.store.allocator.waiveShortfall()
 	o.store.hot.lastSeq, o.store.hot.nextBatch = r.end.seq, r.end.batch+1
 	if o.store.cfg.ReadOnly {
 		return nil
