@@ -190,6 +190,8 @@ func (r *clusterRestore) announce(v *catalog.Volume, o outcome) ClusterVolume {
 		r.notify("volume %s already exists, and was left unchanged; it was restored at %s", j.Volume, timeparse.Format(restored.Created))
 	case j.There:
 		r.notify("volume %s already exists, and was left unchanged", j.Volume)
+	case j.Skipped != "" && v.Deleted: // a restored volume may have the same name
+		r.notify("former volume %s (%v) was skipped: %s", j.Volume, v.ID, j.Skipped)
 	case j.Skipped != "":
 		r.notify("volume %s was skipped: %s", j.Volume, j.Skipped)
 	default:

@@ -218,6 +218,9 @@ func TestK34RestoreClusterGivesEachVolumeItsName(t *testing.T) {
 			t.Errorf("%+v: %v", o, err)
 		}
 	}
+	_, messages, err := l.restore(restore.ClusterOptions{SkipDeleted: true}, "broken=1.2 db=2.1 newer=4.1")
+	testutil.Must(t, err)
+	wantText(t, messages, "volume db was restored", "former volume db ("+deleted.Volume.ID.String()+") was skipped")
 	c, _ := storeClient(l.store)
 	for name, want := range map[string]byte{"db": 2, "broken": 1, "fixed": 2, "newer": 4} {
 		if p, err := c.Resolve(t.Context(), restore.Ref{Volume: name}); err != nil || p.At.ID[0] != want {
