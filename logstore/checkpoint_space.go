@@ -144,7 +144,7 @@ func (c *checkpointer) makeRoom(g ckpt.Generation) (rewrite map[ckpt.Generation]
 		return nil, err
 	}
 	if size := c.nextSize(nil); !a.yield(size) && !c.mayAllocate(g, size) {
-		return nil, block.Wrap(block.NoSpace, errNoRoom, "a checkpoint of %v does not fit in %s", size, c.store.dir)
+		return nil, block.Wrap(block.NoSpace, errNoRoom, "a checkpoint of %d bytes does not fit in %s", size, c.store.dir)
 	}
 	return nil, nil
 }
