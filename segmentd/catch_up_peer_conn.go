@@ -123,14 +123,14 @@ func (src *source) send(e pull.Effect) (err error) {
 	l, rate := src.link, &src.p.s.peerTraffic.inbound
 	switch e.Kind {
 	case pull.AskRecords:
-		if err := rate.wait(src.p.ctx, recordTraffic, pageBytes, minReceiveRate); err != nil {
+		if err := rate.wait(src.p.ctx, recordTraffic, pageBytes, 0); err != nil {
 			return err
 		}
 		return l.Send((&wire.Fetch{Identity: l.Ident, After: e.After, UpTo: e.UpTo}).Append(nil, 1))
 	case pull.AskMarks:
 		return l.Send((&wire.Leaves{Identity: l.Ident, After: e.After, Block: e.Block}).Append(nil, 1))
 	case pull.AskLeaf:
-		if err := rate.wait(src.p.ctx, leafTraffic, wire.LeafBytes, minReceiveRateFor(src.p.size())); err != nil {
+		if err := rate.wait(src.p.ctx, leafTraffic, wire.LeafBytes, src.p.size()); err != nil {
 			return err
 		}
 		var b []byte

@@ -10,7 +10,6 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
-	"github.com/sextantdisk/sextant/segmentd/pull"
 )
 
 // Rate limits for traffic between daemons, in bytes per second. Receivers and senders each enforce
@@ -20,20 +19,17 @@ const (
 	// idleRate is the limit without gateway load, and maxLoadedRate the highest limit with it.
 	idleRate      = 2 * block.GiB
 	maxLoadedRate = 256 * block.MiB
-	// Repair traffic yields to clients. For each byte per second that gateways read or write, the rate
-	// limit for copying blocks drops by leafYield. The factor is large because a gateway that repair
-	// traffic slows down would otherwise look like a light load. recordYield, the factor for fetching
-	// records, is smaller because fetching is more urgent: a group is one copy short while a segment
-	// lags, but not while a segment is being replaced.
-	//
-	// minReceiveRate and minSendRate are the minimum rates. They are raised if necessary to copy a
-	// whole segment within hydrateWithin. The writes made during the copy must then be fetched from a
-	// peer's log, which keeps them for only 5 minutes, if space allows.
-	leafYield      = 64
-	recordYield    = 16
-	minReceiveRate = 16 * block.MiB
-	minSendRate    = 2 * block.MiB
-	hydrateWithin  = 4 * 60 // seconds
+	// Repair traffic yields to clients. For each byte per second that gateways read or write, the limit
+	// drops by yield, so it reaches its minimum at a load of about 15 MB/s. The factor is large because
+	// a gateway that repair traffic slows down would otherwise look like a light load.
+	yield = 16
+	// defaultMinRate applies until the metadata service sends the setting min-repair-rate.
+	defaultMinRate = 16 * block.MiB
+	// The minimum is raised if necessary to copy a whole segment within hydrateWithin: to 43 MiB/s for
+	// 10 GiB. The writes made during the copy must then be fetched from a peer's log, which keeps them
+	// for only 5 minutes, if space allows. A sender does not know how many others share the work, so it
+	// allows the whole rate, and the receiver limits the total.
+	hydrateWithin = 4 * 60 // seconds
 	// catchUpPercent is the minimum rate for fetching records, as a percentage of the gateways' load.
 	// A lagging segment catches up only if it fetches faster than the gateway writes. Two lagging
 	// copies may fetch from the same peer, and then get 150% each.
@@ -61,16 +57,9 @@ const (
 // bytes per second. It lies between minRate and maxRate, except that the limit for fetching records
 // may exceed maxRate, so that a lagging copy can outpace new writes.
 func rateFor(t traffic, load, minRate, maxRate block.ByteCount) block.ByteCount {
-	rate, yield := idleRate, block.ByteCount(leafYield)
-	if t == recordTraffic {
-		yield = recordYield
-	}
-	switch less := load * yield; {
-	case load == 0:
-	case less >= maxLoadedRate-minRate:
-		rate = minRate
-	default:
-		rate = maxLoadedRate - less
+	rate := idleRate
+	if load > 0 {
+		rate = maxLoadedRate - min(maxLoadedRate, load*yield)
 	}
 	rate = max(min(rate, maxRate), minRate)
 	if t == recordTraffic {
@@ -90,23 +79,15 @@ func estimateLoad(was, bytes block.ByteCount, in time.Duration) block.ByteCount 
 	return block.ByteCount(max(float64(bytes)/in.Seconds(), faded))
 }
 
-// minReceiveRateFor returns the minimum rate for the receiver of a segment of the given size.
-// minSendRateFor returns the minimum rate for each of the peers that send it.
-func minReceiveRateFor(size block.ByteCount) block.ByteCount {
-	return max(minReceiveRate, size/hydrateWithin)
-}
-func minSendRateFor(size block.ByteCount) block.ByteCount {
-	return max(minSendRate, size/hydrateWithin/pull.MaxDonors)
-}
-
 // throttle is a token bucket that limits a daemon's traffic with its peers, across all its
 // segments. The higher the gateway load, the slower it refills.
 type throttle struct {
 	clock clock.Clock
 	// served returns the total bytes that gateways have read from and written to this daemon.
 	served func() block.ByteCount
-	// limit is the cluster's repair rate setting in bytes per second, or 0 if it is not yet known.
-	limit atomic.Uint64
+	// least and limit are the settings min-repair-rate and repair-rate in bytes per second, or 0 if
+	// they are not yet known.
+	least, limit atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -118,22 +99,24 @@ type throttle struct {
 	}
 }
 
-// wait takes n tokens, and blocks until they are available. minRate is the minimum refill rate.
-func (t *throttle) wait(ctx context.Context, what traffic, n, minRate block.ByteCount) error {
-	if d := t.take(what, n, minRate); d > 0 && clock.Sleep(ctx, t.clock, d) {
+// wait takes n tokens, and blocks until they are available. size is that of the segment whose leaves
+// are being copied, or 0.
+func (t *throttle) wait(ctx context.Context, what traffic, n, size block.ByteCount) error {
+	if d := t.take(what, n, size); d > 0 && clock.Sleep(ctx, t.clock, d) {
 		return nil
 	}
 	return ctx.Err()
 }
 
 // take takes n tokens and returns how long to wait for them.
-func (t *throttle) take(what traffic, n, minRate block.ByteCount) time.Duration {
+func (t *throttle) take(what traffic, n, size block.ByteCount) time.Duration {
 	now := t.clock.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m := &t.mu
 	t.sampleLoadLocked(now)
 	maxRate := cmp.Or(block.ByteCount(t.limit.Load()), idleRate)
+	minRate := max(min(cmp.Or(block.ByteCount(t.least.Load()), defaultMinRate), maxRate), size/hydrateWithin)
 	rate := float64(rateFor(what, m.load, minRate, maxRate))
 	have := m.tokens[what] + now.Sub(m.at[what]).Seconds()*rate
 	m.tokens[what] = min(have, max(rate/burstDivisor, float64(minBurst))) - float64(n)
@@ -187,6 +170,11 @@ func (x *peerTraffic) init(s *Server) {
 func (x *peerTraffic) setRepairRate(rate block.ByteCount) {
 	x.inbound.limit.Store(uint64(rate))
 	x.outbound.limit.Store(uint64(rate))
+}
+
+func (x *peerTraffic) setMinRepairRate(rate block.ByteCount) {
+	x.inbound.least.Store(uint64(rate))
+	x.outbound.least.Store(uint64(rate))
 }
 
 // served returns the bytes that gateways have read and written here since the daemon started. Data

@@ -1,6 +1,7 @@
 package segmentd
 
 import (
+	"cmp"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/segmentd/pull"
+	"github.com/sextantdisk/sextant/wire"
 )
 
 // TestR22RateYieldsToGateways checks that the rate is highest on an idle disk, and drops under
@@ -18,13 +20,13 @@ func TestR22RateYieldsToGateways(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ load, leaves, records block.ByteCount }{
 		{0, idleRate, idleRate},
-		{block.MiB, maxLoadedRate - 64*block.MiB, maxLoadedRate - 16*block.MiB},
-		{3 * block.MiB, maxLoadedRate - 192*block.MiB, maxLoadedRate - 48*block.MiB},
-		{10 * block.MiB, minReceiveRate, maxLoadedRate - 160*block.MiB},
-		{40 * block.MiB, minReceiveRate, 120 * block.MiB},
-		{block.GiB, minReceiveRate, 3 * block.GiB},
+		{block.MiB, maxLoadedRate - 16*block.MiB, maxLoadedRate - 16*block.MiB},
+		{3 * block.MiB, maxLoadedRate - 48*block.MiB, maxLoadedRate - 48*block.MiB},
+		{10 * block.MiB, maxLoadedRate - 160*block.MiB, maxLoadedRate - 160*block.MiB},
+		{40 * block.MiB, defaultMinRate, 120 * block.MiB},
+		{block.GiB, defaultMinRate, 3 * block.GiB},
 	} {
-		leaves, records := rateFor(leafTraffic, c.load, minReceiveRate, idleRate), rateFor(recordTraffic, c.load, minReceiveRate, idleRate)
+		leaves, records := rateFor(leafTraffic, c.load, defaultMinRate, idleRate), rateFor(recordTraffic, c.load, defaultMinRate, idleRate)
 		if leaves != c.leaves || records != c.records {
 			t.Errorf("load %v: leaves at %v, records at %v; want %v and %v", c.load, leaves, records, c.leaves, c.records)
 		}
@@ -38,33 +40,92 @@ func TestR22RateIsBounded(t *testing.T) {
 	const maxRate = 100 * block.MiB
 	for _, c := range []struct{ load, leaves, records block.ByteCount }{
 		{0, maxRate, maxRate},
-		{3 * block.MiB, maxLoadedRate - 192*block.MiB, maxRate},
-		{block.GiB, minReceiveRate, 3 * block.GiB},
+		{3 * block.MiB, maxRate, maxRate},
+		{12 * block.MiB, maxLoadedRate - 192*block.MiB, maxLoadedRate - 192*block.MiB},
+		{block.GiB, defaultMinRate, 3 * block.GiB},
 	} {
-		leaves, records := rateFor(leafTraffic, c.load, minReceiveRate, maxRate), rateFor(recordTraffic, c.load, minReceiveRate, maxRate)
+		leaves, records := rateFor(leafTraffic, c.load, defaultMinRate, maxRate), rateFor(recordTraffic, c.load, defaultMinRate, maxRate)
 		if leaves != c.leaves || records != c.records {
 			t.Errorf("load %v: leaves at %v, records at %v; want %v and %v", c.load, leaves, records, c.leaves, c.records)
 		}
 	}
 }
 
-// TestR22ASegmentIsHydratedInTime checks that, under any load and setting, a full segment is
-// hydrated before the logs from which it must continue are discarded.
-func TestR22ASegmentIsHydratedInTime(t *testing.T) {
-	t.Parallel()
-	const full = 10 * block.GiB
-	for _, size := range []block.ByteCount{0, block.GiB, full} {
-		give, take := rateFor(leafTraffic, block.GiB, minSendRateFor(size), minReceiveRate), rateFor(leafTraffic, block.GiB, minReceiveRateFor(size), minReceiveRate)
-		if give < minSendRate || take < minReceiveRate {
-			t.Errorf("%v: given at %v, taken at %v", size, give, take)
+// rebuild describes the copying of a segment from peers, while clients load all their disks.
+type rebuild struct {
+	size, load   block.ByteCount
+	donors       int
+	least, limit block.ByteCount // the settings, or 0
+	disk         block.ByteCount // bytes per second that the receiver can write
+}
+
+// rate returns the bytes per second at which the real throttles let the segment through, on a fake
+// clock. The donors take turns, and work at the same time as the receiver, so the slowest decides.
+func (r rebuild) rate() block.ByteCount {
+	through := func(n, step block.ByteCount) time.Duration {
+		began := time.Unix(1, 0)
+		clk := clock.NewFake(began)
+		th := throttle{clock: clk, served: func() block.ByteCount {
+			return block.ByteCount(float64(r.load) * clk.Now().Sub(began).Seconds())
+		}}
+		th.least.Store(uint64(r.least))
+		th.limit.Store(uint64(r.limit))
+		th.sampleLoad()
+		clk.Advance(loadEvery)
+		for ; n > 0; n -= min(n, step) {
+			clk.Advance(th.take(leafTraffic, step, r.size))
 		}
-		const maxRate = 5 * 60
-		if size/(give*pull.MaxDonors) > maxRate || size/take > maxRate {
-			t.Errorf("%v: given at %v by each of %d, taken at %v: that takes longer than logs are kept", size, give, pull.MaxDonors, take)
+		return clk.Now().Sub(began) - loadEvery
+	}
+	took := max(through(r.size, wire.LeafBytes), through(r.size/block.ByteCount(r.donors), minBurst))
+	return min(cmp.Or(r.disk, idleRate), block.ByteCount(float64(r.size)/max(took.Seconds(), 1e-3)))
+}
+
+const fullSegment = 10 * block.GiB
+
+// TestR22LightLoadKeepsMostOfTheRebuildRate checks groups of six and of three copies, on a disk that
+// writes 300 MB/s.
+func TestR22LightLoadKeepsMostOfTheRebuildRate(t *testing.T) {
+	t.Parallel()
+	for _, donors := range []int{pull.MaxDonors, 2} {
+		for _, size := range []block.ByteCount{512 * block.MiB, fullSegment} {
+			r := rebuild{size: size, donors: donors, disk: 300e6}
+			idle := r.rate()
+			r.load = 5e6
+			if loaded := r.rate(); loaded < idle*6/10 {
+				t.Errorf("%v from %d donors: %v/s beside 5 MB/s of writes, and %v/s when idle", size, donors, loaded, idle)
+			}
 		}
 	}
-	if minSendRateFor(block.GiB) != minSendRate {
-		t.Errorf("1 GiB is given at %v", minSendRateFor(block.GiB))
+}
+
+// TestR22ASegmentIsHydratedInTime checks that, under any load and setting and from any number of
+// peers, a segment is hydrated before the logs from which it must continue are discarded.
+func TestR22ASegmentIsHydratedInTime(t *testing.T) {
+	t.Parallel()
+	for donors := 1; donors <= pull.MaxDonors; donors++ {
+		for _, size := range []block.ByteCount{block.GiB, fullSegment} {
+			rate := rebuild{size: size, load: block.GiB, donors: donors, limit: defaultMinRate}.rate()
+			if rate < defaultMinRate || size/rate > hydrateWithin {
+				t.Errorf("%v from %d donors: %v/s", size, donors, rate)
+			}
+		}
+	}
+}
+
+// TestR22MinimumRateHoldsUnderAnyLoad checks the setting min-repair-rate, which repair-rate caps.
+func TestR22MinimumRateHoldsUnderAnyLoad(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ least, limit, want block.ByteCount }{
+		{0, 0, fullSegment / hydrateWithin},
+		{100 * block.MiB, 0, 100 * block.MiB},
+		{2 * maxLoadedRate, 0, 2 * maxLoadedRate},
+		{block.GiB, 100 * block.MiB, 100 * block.MiB},
+	} {
+		got := rebuild{size: fullSegment, load: 100e6, donors: 2, least: c.least, limit: c.limit}.rate()
+		if got < c.want || got > c.want*101/100 {
+			t.Errorf("with a minimum of %v and a limit of %v: %v/s, want %v/s", c.least, c.limit, got, c.want)
+		}
 	}
 }
 
@@ -104,7 +165,7 @@ func TestR22ThrottleKeepsTheRate(t *testing.T) {
 	}
 	taken, waited := block.ByteCount(0), time.Duration(0)
 	for waited < 10*time.Second {
-		d := th.take(leafTraffic, pageBytes, minSendRate)
+		d := th.take(leafTraffic, pageBytes, 0)
 		clk.Advance(d)
 		waited += d
 		served += block.ByteCount(float64(100*block.MiB) * d.Seconds())
@@ -113,7 +174,7 @@ func TestR22ThrottleKeepsTheRate(t *testing.T) {
 	if !th.loaded() {
 		t.Error("100 MiB a second are no load")
 	}
-	if want := 10 * minSendRate; taken < want || taken > want+minBurst+2*pageBytes {
+	if want := 10 * defaultMinRate; taken < want || taken > want+minBurst+2*pageBytes {
 		t.Errorf("%v taken in %v, want %v", taken, waited, want)
 	}
 	th.sampleLoad()
@@ -125,7 +186,7 @@ func TestR22ThrottleKeepsTheRate(t *testing.T) {
 		t.Error("load is reported on an idle disk")
 	}
 	for range 100 {
-		if d := th.take(leafTraffic, pageBytes, minSendRate); d != 0 {
+		if d := th.take(leafTraffic, pageBytes, 0); d != 0 {
 			t.Fatalf("on an idle disk 1 MiB waits for %v", d)
 		}
 	}

@@ -48,7 +48,7 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 		return nil
 	}
 	c.w.Flush() // do not delay earlier replies
-	if err := c.s.peerTraffic.outbound.wait(c.s.ctx, leafTraffic, block.ByteCount(m.Count)*block.Size, minSendRateFor(rep.log.Extent())); err != nil {
+	if err := c.s.peerTraffic.outbound.wait(c.s.ctx, leafTraffic, block.ByteCount(m.Count)*block.Size, rep.log.Extent()); err != nil {
 		return err
 	}
 	buf := slab.Get(int(m.Count) * block.Size)
@@ -155,7 +155,7 @@ func (c *conn) handleFetch(h wire.Header, meta []byte) error {
 		return nil
 	}
 	c.w.Flush() // do not delay earlier replies
-	if err := c.s.peerTraffic.outbound.wait(c.s.ctx, recordTraffic, pageBytes, minSendRate); err != nil {
+	if err := c.s.peerTraffic.outbound.wait(c.s.ctx, recordTraffic, pageBytes, 0); err != nil {
 		return err
 	}
 	page, err := readPage(rep.log, m.After, m.UpTo, c.checkCipherSupport)
