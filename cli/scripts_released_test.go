@@ -21,6 +21,9 @@ var releasedExceptions = []struct {
 	first, last  int
 	terminalOnly bool
 }{
+	// The cluster version rises to 8.
+	{script: "settings", first: 6, last: 6},
+	{script: "settings", first: 11, last: 11},
 	// Scripts are no longer asked before a deletion (L20).
 	{script: "terminal", first: 7, last: 15},
 	{script: "terminal", first: 26, last: 27},

@@ -51,7 +51,7 @@ const (
 	NodeFormat = 1
 	// Level is the newest cluster version that this program supports. The version in force is
 	// committed through Raft. Package state lists what each version adds.
-	Level = 7
+	Level = 8
 	// RepairLevel is the first cluster version at which copies are rebuilt automatically.
 	RepairLevel = 5
 	// CardLevel is the first cluster version at which each segment stores a copy of its volume's

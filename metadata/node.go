@@ -279,6 +279,8 @@ type HeartbeatReply struct {
 	// Seek lists the volumes of which the node has fewer copies than are placed on it. The node
 	// should report the missing copies (H32).
 	Seek []block.VolumeID
+	// Level is the committed cluster version. It is 0 if the leader predates version 8.
+	Level uint32
 }
 
 // NodeAt is a segment daemon's identity and address.

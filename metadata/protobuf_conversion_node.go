@@ -99,7 +99,7 @@ func HeartbeatReplyFromPB(p *pb.HeartbeatReply) (r HeartbeatReply, err error) {
 	r = HeartbeatReply{
 		Cluster: d.id("cluster", p.GetCluster()), State: NodeState(p.GetState()), Scrub: p.GetScrub(), Length: block.LogLength(p.GetLength()),
 		WentBack: p.GetWentBack(), PlaceUpTo: int(p.GetPlaceUpTo()), RepairRate: block.ByteCount(p.GetRepairRate()), TellUses: p.GetTellUses(),
-		CaughtUp: p.GetCaughtUp(), Behind: p.GetBehind(), MayStop: p.GetMayStop(), Needed: p.GetNeeded(),
+		CaughtUp: p.GetCaughtUp(), Behind: p.GetBehind(), MayStop: p.GetMayStop(), Needed: p.GetNeeded(), Level: p.GetLevel(),
 		Grown: sliceutil.Map(p.GetGrown(), d.volumeID), Whole: sliceutil.Map(p.GetWhole(), d.volumeID), Seek: sliceutil.Map(p.GetSeek(), d.volumeID),
 		Ask: sliceutil.Map(p.GetAsk(), d.nodeAt), Keep: d.volumeID(p.GetKeep()), Fence: sliceutil.Map(p.GetFence(), d.volumeID),
 		Trust: sliceutil.Map(p.GetTrust(), func(p *pb.TrustedSegment) TrustedSegment {

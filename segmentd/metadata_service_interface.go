@@ -191,6 +191,8 @@ type Orders struct {
 	Seek []block.VolumeID
 	// Ask lists daemons whose heartbeats have stopped. This daemon reports whether it reaches them.
 	Ask []wireclient.Peer
+	// Level is the committed cluster version; 0 if not sent.
+	Level uint32
 }
 
 // Timing of the calls to the metadata service.

@@ -1832,6 +1832,7 @@ type HeartbeatReply struct {
 	Behind        string                 `protobuf:"bytes,52,opt,name=behind,proto3" json:"behind,omitempty"`                            // why not, for display
 	MayStop       bool                   `protobuf:"varint,53,opt,name=may_stop,json=mayStop,proto3" json:"may_stop,omitempty"`          // every group has a write quorum without the node, which now counts as stopped (U24)
 	Needed        string                 `protobuf:"bytes,54,opt,name=needed,proto3" json:"needed,omitempty"`                            // why not, for display
+	Level         uint32                 `protobuf:"varint,55,opt,name=level,proto3" json:"level,omitempty"`                             // the committed cluster version; 0 if the leader predates version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2004,6 +2005,13 @@ func (x *HeartbeatReply) GetNeeded() string {
 		return x.Needed
 	}
 	return ""
+}
+
+func (x *HeartbeatReply) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 // Reached holds the results of probing nodes (H7).
@@ -11030,7 +11038,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06passes\x18\x06 \x01(\x04R\x06passes\x12\x19\n" +
 	"\bbegan_ns\x18\a \x01(\x03R\abeganNs\x12\x19\n" +
 	"\bended_ns\x18\b \x01(\x03R\aendedNs\x12\x17\n" +
-	"\anext_ns\x18\t \x01(\x03R\x06nextNs\"\xfb\x04\n" +
+	"\anext_ns\x18\t \x01(\x03R\x06nextNs\"\x91\x05\n" +
 	"\x0eHeartbeatReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x124\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1e.sextant.metadata.v1.NodeStateR\x05state\x123\n" +
@@ -11053,7 +11061,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\tcaught_up\x183 \x01(\bR\bcaughtUp\x12\x16\n" +
 	"\x06behind\x184 \x01(\tR\x06behind\x12\x19\n" +
 	"\bmay_stop\x185 \x01(\bR\amayStop\x12\x16\n" +
-	"\x06needed\x186 \x01(\tR\x06needed\";\n" +
+	"\x06needed\x186 \x01(\tR\x06needed\x12\x14\n" +
+	"\x05level\x187 \x01(\rR\x05level\";\n" +
 	"\aReached\x12\x18\n" +
 	"\areached\x18\x01 \x03(\tR\areached\x12\x16\n" +
 	"\x06missed\x18\x02 \x03(\tR\x06missed\"\x9a\x01\n" +

@@ -67,6 +67,7 @@ import (
 //	   Backup records: Command.backup and clock_ns, OpenVolume.level, Origin.lsn,
 //	   SnapshotRecord.backup. They take over VolumeRecord.snapshots and forgotten_ns,
 //	   and an opening may skip epochs.
+//	8: heartbeat replies announce the version, so that segment daemons can change their formats.
 const Version = metadata.Level
 
 // The versions that introduced each feature. Apply checks a command against the version that it was

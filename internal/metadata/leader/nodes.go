@@ -149,7 +149,7 @@ func (ld *Leader) Heartbeat(ctx context.Context, h metadata.Heartbeat) (*pb.Hear
 		Trust: metadata.TrustToPB(ld.mem.notices.trustOf(h.Boot, h.Segments)), WentBack: heard.rolledBack,
 		Grown: ld.mem.notices.changedDescriptors(ld.mem.downAfter()), Whole: ld.mem.notices.completeVolumes(),
 		PlaceUpTo: uint32(ld.fsm.Settings().Of(setting.PlaceUpTo)), RepairRate: uint64(ld.fsm.Settings().Of(setting.RepairRate)),
-		TellUses: !heard.usageKnown, Seek: ld.mem.notices.missingChecks(h.Node),
+		TellUses: !heard.usageKnown, Seek: ld.mem.notices.missingChecks(h.Node), Level: ld.fsm.Level(),
 	}
 	if h.CheckCaughtUp {
 		why, unaccounted := ld.whyBehind(&h)
