@@ -1,7 +1,9 @@
 package volume
 
 import (
+	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -40,4 +42,41 @@ func TestK56PauseHoldsNewWrites(t *testing.T) {
 		}
 		g.wantBytes(0, map[bool][]byte{false: after, true: before}[hangUp])
 	}
+}
+
+// connWaiter is a request of an NBD connection, which ends when any of its requests is dropped.
+type connWaiter struct {
+	*testWaiter
+	ended *atomic.Bool
+}
+
+func (w connWaiter) Cut() bool { return w.ended.Load() }
+
+func (w connWaiter) Done(err error) {
+	w.ended.CompareAndSwap(false, errors.Is(err, block.Closed))
+	w.testWaiter.Done(err)
+}
+
+// TestD12DisconnectDuringPause covers the write behind the one that waits for a pause to end. It has
+// waited too, but in the socket, so it looks prompt.
+func TestD12DisconnectDuringPause(t *testing.T) {
+	t.Parallel()
+	g := newSystem(t).open()
+	g.write(0, fill('n', 2*block.Size))
+	over := make(chan struct{})
+	close(over)
+	g.v.writesPaused.Store(&over) // the dead connection resumes after its successor has written
+	h, ended := g.v.NewHandle(), new(atomic.Bool)
+	dead := []connWaiter{{newTestWaiter(), ended}, {newTestWaiter(), ended}}
+	for i, w := range dead {
+		data := buffer(fill('o', block.Size))
+		w.gone.Store(true)
+		h.Write(block.Offset(i*block.Size), data, w)
+		data.Release()
+		g.v.writesPaused.Store(nil)
+	}
+	h.Kick()
+	dead[0].wantDropped(t, "the paused write")
+	dead[1].wantDropped(t, "the next write")
+	g.wantBytes(0, fill('n', 2*block.Size))
 }

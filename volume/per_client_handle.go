@@ -47,14 +47,16 @@ func (h *Handle) mayWrite(w Waiter) bool {
 		h.beforeWait()
 		<-*resumed
 	}
+	// Do not leave this to recordLocked, whose error arrives later. The requests that have waited in the
+	// socket look prompt, so the connection must end before they are read (D12).
+	if h.waited && disconnected(w) {
+		h.reject(w, errDisconnected)
+		return false
+	}
 	if h.client == nil || h.client.writes.Load() {
 		return true
 	}
 	h.Kick() // send the batched requests before blocking
-	if h.waited && disconnected(w) {
-		h.reject(w, errDisconnected) // it must not take other clients' right to reconnect
-		return false
-	}
 	if err := h.client.beginWriting(w); err != nil {
 		h.reject(w, err)
 		return false
