@@ -180,6 +180,9 @@ type ReducedPG struct {
 type Lack struct {
 	Membership block.MembershipEpoch
 	Copies     uint32
+	// Intact are the copies that recovery counts, even if they are incomplete: they are connected, and
+	// neither damaged nor still being built. Older gateways report none.
+	Intact uint32
 	// Opening is set if the gateway has not finished opening the group, and so does not know yet
 	// which copies are complete.
 	Opening bool

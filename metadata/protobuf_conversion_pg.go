@@ -118,7 +118,7 @@ func lackingToPB(l *Lacking) *pb.LackingCopies {
 	out := &pb.LackingCopies{More: l.More}
 	for _, g := range l.Groups {
 		out.Pgs, out.Memberships, out.Copies = append(out.Pgs, uint32(g.PG)), append(out.Memberships, uint32(g.Membership)), append(out.Copies, g.Copies)
-		out.Opening = append(out.Opening, g.Opening)
+		out.Opening, out.Intact = append(out.Opening, g.Opening), append(out.Intact, g.Intact)
 	}
 	return out
 }
@@ -135,6 +135,9 @@ func (d *decoder) lacking(p *pb.LackingCopies) *Lacking {
 	for i, g := range p.GetPgs() {
 		lack := Lack{Membership: block.MembershipEpoch(p.GetMemberships()[i]), Copies: p.GetCopies()[i]}
 		lack.Opening = i < len(p.GetOpening()) && p.GetOpening()[i]
+		if i < len(p.GetIntact()) {
+			lack.Intact = p.GetIntact()[i]
+		}
 		l.Groups = append(l.Groups, GroupLack{block.PGIndex(g), lack})
 	}
 	return l
