@@ -124,7 +124,7 @@ func (c *checkpointer) write(g ckpt.Generation, snap *snapshot, stop <-chan stru
 
 // writeLeaves writes the snapshot's frozen (copy-on-write) index leaves, and unfreezes each
 // afterwards. It pauses between writes, to leave the disk to other I/O. It allocates the whole
-// file first, so that nothing else in the file system can take the space meanwhile.
+// file first, so that on ext4 and XFS nothing else can take the space meanwhile.
 func (c *checkpointer) writeLeaves(g ckpt.Generation, snap *snapshot, stop <-chan struct{}) error {
 	if len(snap.frozen) == 0 {
 		return nil

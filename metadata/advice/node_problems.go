@@ -308,8 +308,8 @@ func checkpointSpace(n metadata.Node) metadata.Problem {
 	h := &n.Health
 	return severe(nodeProblem(metadata.ProblemCheckpointSpace, n.ID,
 		fmt.Sprintf("needs %v more space at %s for checkpoints and garbage collection; without them it stops accepting writes", h.SpaceNeeded, h.Folder),
-		fmt.Sprintf("enlarge the file system, or remove other programs' files from it; the node then recovers automatically; "+
-			"otherwise add a node in zone %s, and drain this one: `sextant node drain %s`", n.Zone, n.ID)))
+		fmt.Sprintf("enlarge the file system, or remove other programs' files from it, until df shows that much more available; "+
+			"the node then recovers automatically; otherwise add a node in zone %s, and drain this one: `sextant node drain %s`", n.Zone, n.ID)))
 }
 
 // indexPercent returns how much of a node's index memory limit is in use, in percent.
