@@ -64,6 +64,10 @@ type crashPlan struct {
 	encrypted bool
 	// paged leaves no memory for index leaves, so that all are evicted as soon as they can be.
 	paged bool
+	// upgradeAt, if not nil, returns the number of the operation from which the store may use format 5.
+	upgradeAt func(seed uint64) int
+	// colliding gives the blocks that are written in format 5 the CRC32C of an unwritten page.
+	colliding bool
 	// over reports that there have been enough crashes, so the script may end early.
 	over func() bool
 	// total counts the crashes of all scripts.
@@ -96,6 +100,9 @@ func (c *crasher) run(n int) {
 	c.start(memfs.New(0))
 	for i := 0; i < n && !c.plan.over(); i++ {
 		kind, seg := r.IntN(24), 1+r.IntN(crashSegments)
+		if c.plan.upgradeAt != nil && i >= c.plan.upgradeAt(c.seed) {
+			c.store.UpgradeFormat() // as each heartbeat does
+		}
 		if !c.plain() {
 			c.arm(r)
 		}
@@ -376,7 +383,7 @@ type sending struct {
 }
 
 func (c *crasher) enqueue(kind int, g *Segment, n int) sending {
-	recs := c.author[n].next(g.SCL())
+	recs := c.collide(c.author[n].next(g.SCL()))
 	ops := []Op{{Segment: g, Records: recs}}
 	effects := changes(n, recs)
 	if kind == 5 {
@@ -387,12 +394,24 @@ func (c *crasher) enqueue(kind int, g *Segment, n int) sending {
 	}
 	o := n%crashSegments + 1
 	if other, ok := c.store.Segment(segID(o)); ok && kind > 18 {
-		recs := c.author[o].next(other.SCL())
+		recs := c.collide(c.author[o].next(other.SCL()))
 		ops = append(ops, Op{Segment: other, Records: recs})
 		effects = append(effects, changes(o, recs)...)
 	}
 	a := c.try(effects...)
 	return sending{c.store.Enqueue(ops), a}
+}
+
+// collide applies crashPlan.colliding to recs, if both logs have reached format 5.
+func (c *crasher) collide(recs []Record) []Record {
+	hot, cold := c.store.hot.head.file, c.store.cleaner.cold.head.file
+	if !c.plan.colliding || hot == nil || !hot.header.Checked() || cold != nil && !cold.header.Checked() {
+		return recs
+	}
+	for i, r := range recs {
+		recs[i] = colliding(r)
+	}
+	return recs
 }
 
 // tapFS is an in-memory disk that calls tap after each change, durable or not. Each call is a point

@@ -52,6 +52,23 @@ func TestCrashPaged(t *testing.T) {
 	crashScripts(t, plan)
 }
 
+// TestCrashFormat5 is TestCrashRandom in log format 5, with blocks whose CRC32C does not reveal that
+// they were never written.
+func TestCrashFormat5(t *testing.T) {
+	plan := fleeting
+	plan.upgradeAt = func(uint64) int { return 0 }
+	plan.colliding, plan.rot = true, 0 // rot may zero a page, which reads would not notice either
+	crashScripts(t, plan)
+}
+
+// TestCrashUpgrade changes to log format 5 in the middle of a script, from format 3 or 4.
+func TestCrashUpgrade(t *testing.T) {
+	plan := fleeting
+	plan.encrypted = true
+	plan.upgradeAt = func(seed uint64) int { return int(seed * 7 % (crashOps * 2 / 3)) }
+	crashScripts(t, plan)
+}
+
 // crashScripts runs the scripts that once failed the test, and then consecutive ones until there have
 // been -crash.n crashes. Scripts run one at a time, so that every run tries the same crashes.
 func crashScripts(t *testing.T, plan crashPlan) {

@@ -111,6 +111,7 @@ type Ticket struct {
 type step struct {
 	seg      *Segment
 	recs     []Record
+	checks   []format.RecordCheck // of recs, or nil
 	internal *internalRecord
 }
 
@@ -224,7 +225,28 @@ func (s *Store) step(op *Op) (step, error) {
 		return step{}, block.Errorf(block.Unavailable, "segment %v holds %d records beyond a gap in its log; first send the missing records after LSN %v",
 			op.Segment.id, op.Segment.offPath.Load(), op.Segment.SCL())
 	}
-	return step{seg: op.Segment, recs: op.Records}, nil
+	st := step{seg: op.Segment, recs: op.Records}
+	if st.payload() > shortPiece && s.allocator.checked.Load() {
+		st.precheck()
+	}
+	return st, nil
+}
+
+// precheck computes the second checksums of s while the caller has the payload in its CPU's cache,
+// and the disk is busy with an earlier batch. Otherwise the disk would wait for them.
+func (s *step) precheck() {
+	s.checks = make([]format.RecordCheck, len(s.recs))
+	for i := range s.recs {
+		s.checks[i] = s.checks[i].Extend(s.recs[i].Payload)
+	}
+}
+
+// check returns the second checksum of record i, or 0 if it has not been computed.
+func (s *step) check(i int) format.RecordCheck {
+	if s.checks == nil {
+		return 0
+	}
+	return s.checks[i]
 }
 
 func (s *Store) enqueue(t *Ticket) *Ticket {

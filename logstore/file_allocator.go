@@ -37,6 +37,8 @@ type allocator struct {
 	// encrypted is set once the store has, or is about to have, encrypted blocks. New files then
 	// use the format that has room for cipher metadata.
 	encrypted atomic.Bool
+	// checked is set once new files may use format 5.
+	checked atomic.Bool
 	// headroom returns the free space that checkpoints need in the file system.
 	headroom func() block.ByteCount
 
@@ -158,9 +160,13 @@ func (a *allocator) newHead(h format.FileHeader, class writerClass) (head, error
 		return head{}, err
 	}
 	h.Disk, h.Nonce, h.Pages, h.Seq = a.disk, newNonce(), b.pages, a.nextFileSeq()
-	h.Version = format.PlainVersion
-	if a.encrypted.Load() {
-		h.Version = format.Version
+	switch encrypted := a.encrypted.Load(); {
+	case a.checked.Load():
+		h.Version, h.Plain = format.Version, !encrypted
+	case encrypted:
+		h.Version = format.EncryptedVersion
+	default:
+		h.Version = format.PlainVersion
 	}
 	hd, err := a.activate(b, h)
 	switch {

@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/logstore/format"
@@ -122,15 +123,26 @@ func (rd *frameReader) payload(at format.PageNo, n int, fn func(p []byte, i int)
 	return nil
 }
 
-// payloadIntact reports whether all of fr's payload matches its checksums.
+// payloadIntact reports whether all of fr's payload matches its checksums: those of the blocks and,
+// if the file's format has it, that of the batch.
 func (rd *frameReader) payloadIntact(fr *format.Frame) (bool, error) {
-	ok := true
 	rd.long = false
-	err := rd.payload(fr.Page+format.PageNo(fr.HeaderPages), int(fr.PayloadPages), func(p []byte, i int) bool {
-		ok = block.Checksum(p) == fr.Sums[i]
-		return ok
-	})
-	return ok, err
+	var batch format.PayloadCheck
+	for _, r := range fr.Each() {
+		if len(r.Sums) == 0 {
+			continue
+		}
+		ok, record := true, format.RecordCheck(0)
+		err := rd.payload(r.At, len(r.Sums), func(p []byte, i int) bool {
+			ok, record = block.Checksum(p) == r.Sums[i], record.Extend(p)
+			return ok
+		})
+		if err != nil || !ok {
+			return false, err
+		}
+		batch = batch.Add(record)
+	}
+	return batch == fr.Check || !rd.file.header.Checked() || mutant.On(mutant.TornByOneChecksum), nil
 }
 
 // config reads the payload of a segment configuration record. good is false on a checksum mismatch.

@@ -33,6 +33,7 @@ type item struct {
 	sums       []block.Sum
 	cipherMeta []block.CipherMeta
 	payload    []byte
+	check      format.RecordCheck // of payload, or 0 if it has not been computed
 	internal   *internalRecord
 }
 
@@ -121,7 +122,25 @@ func (b *batch) encode(h *head, seq format.BatchSeq) {
 		HeaderPages: b.headerPages(), Records: len(b.items), PayloadPages: b.payload,
 		PrevPage: h.lastPage, Used: b.used,
 	}
+	if h.file.header.Checked() {
+		hd.Check = b.payloadCheck()
+	}
 	hd.Encode(p)
+}
+
+func (b *batch) payloadCheck() (c format.PayloadCheck) {
+	for i := range b.items {
+		it := &b.items[i]
+		if len(it.payload) == 0 {
+			continue
+		}
+		check := it.check
+		if check == 0 {
+			check = check.Extend(it.payload)
+		}
+		c = c.Add(check)
+	}
+	return c
 }
 
 func (b *batch) addBuffer(p []byte) {

@@ -29,6 +29,7 @@ type hotLog struct {
 	waiters    []chan wakeReason // the waiters woken at the end of the last batch
 	needStatus []*Segment        // segments whose state no SYNCMARK batch has logged yet
 	freeing    []format.FileSeq  // files that still exist although their FREE is logged
+	upgradeDue atomic.Bool       // see upgrade; any goroutine may set it
 }
 
 // lead performs one group commit: it writes a batch of queued records, and wakes the callers whose
@@ -42,6 +43,9 @@ func (w *hotLog) lead() {
 	w.store.mu.Unlock()
 
 	w.batch.reset()
+	if err == nil {
+		err = w.upgrade()
+	}
 	if err == nil {
 		err = w.commit()
 	}
@@ -115,6 +119,7 @@ func (w *hotLog) addRecord(st *step, i int, room format.PageNo) bool {
 		sums:       r.Sums,
 		cipherMeta: r.Seals,
 		payload:    r.Payload,
+		check:      st.check(i),
 	}, room, w.store.cfg.MaxBatchBytes)
 }
 
@@ -400,6 +405,9 @@ func (s *Store) addFile(f *logFile) {
 	s.files.Store(s.files.Load().with(f))
 	if f.header.Seals() {
 		s.allocator.encrypted.Store(true)
+	}
+	if f.header.Checked() {
+		s.UpgradeFormat()
 	}
 }
 

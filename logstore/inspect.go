@@ -26,6 +26,7 @@ type FileInfo struct {
 	BadHeaders int             `json:"bad_headers"`
 	FooterEnd  block.ByteCount `json:"footer_end,omitempty"` // where the footer says the batches end; 0 without an intact footer
 	Footer     int             `json:"footer_batches,omitempty"`
+	Version    uint32          `json:"version"`
 }
 
 // BatchInfo describes one group commit.
@@ -211,7 +212,7 @@ func (v *inspection) file(f *logFile, bad int) error {
 		return diskError(err, "examining", f.name)
 	}
 	info := FileInfo{Name: f.name, Kind: h.Kind.String(), Disk: h.Disk.String(), Size: size,
-		FullSize: h.Pages.Bytes(), PrevValid: h.PrevValid.Bytes(), BadHeaders: bad}
+		FullSize: h.Pages.Bytes(), PrevValid: h.PrevValid.Bytes(), BadHeaders: bad, Version: h.Version}
 	if h.PrevSeq != 0 {
 		info.Previous = format.LogName(h.PrevSeq)
 	}

@@ -59,7 +59,7 @@ func TestFirstEncryptedBlockRaisesTheFormat(t *testing.T) {
 
 	e := create(t, s, 2)
 	put(t, e, encrypted(write(lsn(1, 1), 0, 1, 1)))
-	want := append(slices.Clone(plain), format.Version)
+	want := append(slices.Clone(plain), format.EncryptedVersion)
 	if got := versions(s); !slices.Equal(got, want) {
 		t.Fatalf("files of versions %v, want %v", got, want)
 	}
@@ -72,7 +72,7 @@ func TestFirstEncryptedBlockRaisesTheFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, v := range versions(s)[len(plain):] {
-		if v != format.Version {
+		if v != format.EncryptedVersion {
 			t.Fatalf("files of versions %v, of which the first %d are older than the first encrypted block", versions(s), len(plain))
 		}
 	}

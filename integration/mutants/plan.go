@@ -84,6 +84,7 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.HighestChild:              "./logstore/chain -run ^TestR16",
 	mutant.ChecksumOmitsOffset:       logFormat,
 	mutant.StaleFrame:                logFormat,
+	mutant.TornByOneChecksum:         "./logstore -run ^TestCrashFormat5$",
 	mutant.CorruptLeafAccepted:       "./logstore -run ^TestDamagedCheckpoint",
 	mutant.EvictBeforeCheckpoint:     "./logstore -run ^TestPagedIndexMatchesModel",
 	mutant.CheckpointDropsJournal:    "./logstore -run ^TestPagedIndexMatchesModel",

@@ -32,7 +32,7 @@ import (
 // API exposes. This check follows every type that the API reaches, wherever it is declared.
 
 // versionConstants may change their value: each is the newest version of a format or protocol.
-var versionConstants = []string{"metadata.Level", "metadata/state.Version", "wire.NewestLevel"}
+var versionConstants = []string{"logstore/format.Version", "metadata.Level", "metadata/state.Version", "wire.NewestLevel"}
 
 // module type-checks the declarations of one version of this module from source.
 type module struct {

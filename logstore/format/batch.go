@@ -3,6 +3,7 @@ package format
 import (
 	"bytes"
 	"encoding/binary"
+	"hash/crc32"
 	"iter"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -27,6 +28,7 @@ import (
 //	36  4  payload pages
 //	40  4  previous page where the previous batch in this file starts, or 0
 //	44  4  used          bytes of the header pages that are in use
+//	48  4  check         from version 5: the PayloadCheck
 //
 // A Descriptor for each record follows, and then zeroes to the end of the last header page. Each
 // record's payload is covered by the checksums in its descriptor.
@@ -40,6 +42,33 @@ type BatchHeader struct {
 	PayloadPages PageNo
 	PrevPage     PageNo
 	Used         int
+	Check        PayloadCheck
+}
+
+// PayloadCheck is a second checksum of a batch's payload, for telling whether the last batch is
+// torn. A page that the write did not reach may hold an older version of the same block, and blocks
+// that contain their own CRC32C, such as ext4's superblock, have one CRC32C in all versions. A CRC is
+// linear, so a salt would not tell them apart; a different polynomial does.
+//
+// It is the CRC-32/IEEE of the RecordChecks of the records that have payload, each as 4 bytes. Those
+// can be computed before the batch is formed.
+type PayloadCheck uint32
+
+// Add returns c extended by the next record that has payload.
+func (c PayloadCheck) Add(r RecordCheck) PayloadCheck {
+	crc := ^uint32(c) ^ uint32(r) // crc32.Update would move the four bytes to the heap
+	for range 4 {
+		crc = crc32.IEEETable[byte(crc)] ^ crc>>8
+	}
+	return PayloadCheck(^crc)
+}
+
+// RecordCheck is the CRC-32/IEEE of a record's payload.
+type RecordCheck uint32
+
+// Extend returns the checksum of the payload that c covers, followed by p.
+func (c RecordCheck) Extend(p []byte) RecordCheck {
+	return RecordCheck(crc32.Update(uint32(c), crc32.IEEETable, p))
 }
 
 const (
@@ -225,6 +254,7 @@ func (h *BatchHeader) Encode(p []byte) {
 	le.PutUint32(p[36:], uint32(h.PayloadPages))
 	le.PutUint32(p[40:], uint32(h.PrevPage))
 	le.PutUint32(p[44:], uint32(h.Used))
+	le.PutUint32(p[48:], uint32(h.Check))
 	le.PutUint32(p[4:], uint32(SumWithout(p, 4)))
 }
 
@@ -236,7 +266,7 @@ func (h *BatchHeader) Decode(p []byte) {
 		Seq:         BatchSeq(le.Uint64(p[24:])),
 		HeaderPages: int(le.Uint16(p[32:])), Records: int(le.Uint16(p[34:])),
 		PayloadPages: PageNo(le.Uint32(p[36:])), PrevPage: PageNo(le.Uint32(p[40:])),
-		Used: int(le.Uint32(p[44:])),
+		Used: int(le.Uint32(p[44:])), Check: PayloadCheck(le.Uint32(p[48:])),
 	}
 }
 
@@ -354,7 +384,7 @@ func (f *Frame) Decode(p []byte, id FrameID) FrameState {
 func (f *Frame) decodeRecords(p []byte) FrameState {
 	f.Recs, f.Sums, f.Seals = f.Recs[:0], f.Sums[:0], f.Seals[:0]
 	if f.Used < BatchHeaderSize || f.Used > len(p) || (f.Used+PageSize-1)/PageSize != f.HeaderPages ||
-		f.Records*DescriptorSize > f.Used || !AllZero(p[48:BatchHeaderSize]) || !AllZero(p[f.Used:]) {
+		f.Records*DescriptorSize > f.Used || !AllZero(p[52:BatchHeaderSize]) || !AllZero(p[f.Used:]) {
 		return FrameBad
 	}
 	rest := p[BatchHeaderSize:f.Used]

@@ -36,6 +36,7 @@ func (k FileKind) String() string {
 //	16 16  disk         the owning disk; files cannot move between disks
 //	32  4  seq          the file's own number
 //	36  1  kind
+//	37  1  Plain        from version 5: 1 if the file holds no encrypted blocks
 //	40  4  PrevSeq      the previous file of the same kind, or 0 for the first.
 //	                    It may have been cleaned since
 //	44  4  PrevValid    where that file ended, in pages. Anything after that
@@ -56,10 +57,14 @@ type FileHeader struct {
 	FirstBatch BatchSeq
 	Pages      PageNo
 	prevFooter PageNo
+	Plain      bool
 }
 
 // Seals reports whether the file may contain encrypted blocks.
-func (h *FileHeader) Seals() bool { return h.Version > PlainVersion }
+func (h *FileHeader) Seals() bool { return h.Version > PlainVersion && !h.Plain }
+
+// Checked reports whether the file's batches have a PayloadCheck.
+func (h *FileHeader) Checked() bool { return h.Version > EncryptedVersion }
 
 // Encode writes h to p, which must be a zeroed page.
 func (h *FileHeader) Encode(p []byte) {
@@ -69,6 +74,9 @@ func (h *FileHeader) Encode(p []byte) {
 	copy(p[16:], h.Disk[:])
 	le.PutUint32(p[32:], uint32(h.Seq))
 	p[36] = byte(h.Kind)
+	if h.Plain {
+		p[37] = 1
+	}
 	le.PutUint32(p[40:], uint32(h.PrevSeq))
 	le.PutUint32(p[44:], uint32(h.PrevValid))
 	le.PutUint64(p[48:], uint64(h.Nonce))
@@ -107,7 +115,8 @@ func DecodeFileHeader(p []byte) (h FileHeader, err error) {
 	h.FirstBatch = BatchSeq(le.Uint64(p[56:]))
 	h.Pages = PageNo(le.Uint32(p[64:]))
 	h.prevFooter = PageNo(le.Uint32(p[68:]))
-	if h.Kind != Hot && h.Kind != Cold || !AllZero(p[37:40]) || !AllZero(p[72:]) {
+	h.Plain = h.Checked() && p[37] == 1
+	if h.Kind != Hot && h.Kind != Cold || p[37] != 0 && !h.Plain || !AllZero(p[38:40]) || !AllZero(p[72:]) {
 		return h, block.Errorf(block.Corrupt, "header of log file %d has contents that are invalid in format %d", h.Seq, Version)
 	}
 	if h.Seq == 0 || h.PrevSeq >= h.Seq || h.Pages < HeaderCopies || h.Pages.Bytes() > MaxFileSize {

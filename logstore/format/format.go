@@ -20,10 +20,15 @@ import (
 //	3  hydration: COPY and HYDRATE records
 //	4  encrypted blocks, with 32 bytes of metadata each; footers map the pages
 //	   that are batch headers. Written only by a store that has such blocks
-const Version = 4
+//	5  batches have a PayloadCheck; COPY records may mark blocks as lost; a
+//	   flag in the file header says whether blocks may be encrypted
+const Version = 5
 
-// PlainVersion is the format version that is written as long as a store has no encrypted blocks.
-const PlainVersion = 3
+// A store writes these versions until it is told that no older build will open it again.
+const (
+	PlainVersion     = 3 // as long as it has no encrypted blocks
+	EncryptedVersion = 4
+)
 
 // FileSeq numbers the log files of a store in the order of their use. A number is never reused,
 // even when the file's space is, because the file may still contain stale frames. 0 means none.

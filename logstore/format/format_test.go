@@ -25,7 +25,7 @@ func dump(p []byte) string {
 }
 
 func TestFileHeaderBytesArePinned(t *testing.T) {
-	for version, sum := range map[uint32]string{1: "01000000b758751f", 2: "02000000df8a909d", 3: "03000000a816681f", Version: "04000000fe58b79d"} {
+	for version, sum := range map[uint32]string{1: "01000000b758751f", 2: "02000000df8a909d", 3: "03000000a816681f", 4: "04000000fe58b79d", Version: "0500000089c44f1f"} {
 		pinnedHeader(t, version, sum)
 	}
 }
@@ -72,6 +72,9 @@ func TestFileHeaderErrorsAreSeparate(t *testing.T) {
 	wantKind(t, page(func(p []byte) { p[8]++ }, true), block.Version)
 	wantKind(t, page(func(p []byte) { p[8]++ }, false), block.Corrupt) // a flipped bit is not a newer version
 	wantKind(t, page(func(p []byte) { p[4000]++ }, false), block.Corrupt)
+	must(t, page(func(p []byte) { p[37] = 1 }, true))
+	wantKind(t, page(func(p []byte) { p[37] = 2 }, true), block.Corrupt)
+	wantKind(t, page(func(p []byte) { p[8], p[37] = EncryptedVersion, 1 }, true), block.Corrupt)
 	wantKind(t, page(func(p []byte) { p[40] = 9 }, true), block.Corrupt) // its predecessor has a higher number
 }
 
