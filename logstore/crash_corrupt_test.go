@@ -342,10 +342,10 @@ func (h *corruption) misdirect(r *rand.Rand) bool {
 }
 
 // loseName removes a log file from the directory. The loss of the last hot file can be detected
-// only from the previous file's footer.
+// only from the marker or the previous file's footer.
 func (h *corruption) loseName(r *rand.Rand) bool {
 	f := h.anyFile(r)
-	if f.header.Kind == format.Hot && h.newest(f) {
+	if f.header.Kind == format.Hot && h.newest(f) && h.clean.hot.newest.file != f.header.Seq {
 		before := h.clean.files.Load().find(f.header.PrevSeq)
 		if before == nil || readFooter(before, before.reader) == nil {
 			return false

@@ -259,7 +259,7 @@ func (c *crasher) checkFiles() {
 	must(c.t, err)
 	for _, name := range names {
 		_, manifest := format.ParseName(format.ManifestPrefix, name)
-		if !want[name] && !manifest && !isCheckpointData(name) {
+		if !want[name] && !manifest && !isCheckpointData(name) && name != format.NewestName {
 			c.fatalf("the store has forgotten %s", name)
 		}
 		delete(want, name)

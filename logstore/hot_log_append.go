@@ -24,6 +24,7 @@ type hotLog struct {
 	batch      batch
 	head       head
 	lastSeq    format.FileSeq // number of the newest hot file
+	newest     newestMarker
 	nextBatch  format.BatchSeq
 	spaceWait  spaceWait         // how long records with payload have waited for space
 	waiters    []chan wakeReason // the waiters woken at the end of the last batch
@@ -375,7 +376,10 @@ func (w *hotLog) rollOver(class writerClass) error {
 	w.store.ckpt.wake.notify()
 	w.store.pager.wake.notify() // the rest of the index has grown, which leaves less memory for leaves
 	w.store.cleaner.refresh()
-	return w.store.seal(&old)
+	if err := w.store.seal(&old); err != nil {
+		return err
+	}
+	return w.markNewest()
 }
 
 // setApplied sets *at to the position of log head h, to record that the indexes include everything

@@ -115,7 +115,7 @@ func (b *rebuild) overran() bool {
 // walk visits the hot log, and then the cold log.
 func (b *rebuild) walk(v visitor) error {
 	w := opener{b.store}.walker(b.hot, ckpt.Position{}, v, b.freed.ends)
-	w.freed = b.freed.files
+	w.freed, w.newest = b.freed.files, b.store.hot.newest.file
 	if err := w.walk(); err != nil {
 		return err
 	}

@@ -104,11 +104,15 @@ func Inspect(fsys vfs.FS, dir string, in Inspector) (LogSummary, error) {
 	if err != nil {
 		return LogSummary{}, err
 	}
+	newest, err := readNewest(fsys, dir, diskOf(parts))
+	if err != nil {
+		return LogSummary{}, err
+	}
 	v := inspection{Inspector: in, freed: newFreed()}
 	hot, cold := byKind(parts)
 	w := walker{parts: hot, v: &v, ignoreFooters: true, open: func(name string) (vfs.File, error) { return fsys.OpenFile(path.Join(dir, name), vfs.Direct) }}
 	c := w
-	c.parts = cold
+	c.parts, w.newest = cold, newest.file
 	if err := w.walk(); err != nil {
 		return v.sum, err
 	}

@@ -99,6 +99,11 @@ type opener struct{ store *Store }
 
 // recover reads the checkpoint and the log, and prepares both logs for appending.
 func (o opener) recover() error {
+	newest, err := readNewest(o.store.fs, o.store.dir, o.store.disk)
+	if err != nil {
+		return err
+	}
+	o.store.hot.newest = newest
 	parts, names, err := o.listLogFiles()
 	if err != nil {
 		return err
@@ -178,6 +183,7 @@ func (o opener) replay(parts []foundFile, names []string, r *replay) error {
 	}
 	ends := r.freed.ends // known if a rebuild was tried
 	w := o.walker(hot, from.Hot, r, ends)
+	w.newest = o.store.hot.newest.file
 	if base != nil && !base.holes { // otherwise even a freed file counts as lost
 		w.freed = r.freed.files
 	}
@@ -197,6 +203,9 @@ func (o opener) replay(parts []foundFile, names []string, r *replay) error {
 	}
 	if w.end.lost {
 		o.store.allocator.noteFileSeq(w.end.seq + lostNumbers)
+		for _, g := range r.segs { // a replay would skip new batches with numbers that the checkpoint has
+			r.end.batch = max(r.end.batch, g.mu.applied.Batch)
+		}
 	}
 	o.store.ckpt.logged = o.store.stats.bytes.Load() - uint64(w.length())
 	return nil
@@ -220,10 +229,11 @@ func (o opener) resumeHot(end logEnd, some bool) (err error) {
 	}
 	o.store.mu.applied.Hot = end.position()
 	if end.file != nil && !end.torn {
-		if o.store.hot.head, err = o.reopenHead(end); err == nil {
-			o.store.zeroer.setHead(end.file)
+		if o.store.hot.head, err = o.reopenHead(end); err != nil {
+			return err
 		}
-		return err
+		o.store.zeroer.setHead(end.file)
+		return o.store.hot.markNewest() // even if it is named: that may be only in the page cache (T16)
 	}
 	o.store.hot.head.next = end.page
 	if err := o.store.hot.rollOver(classControl); err != nil && block.KindOf(err) != block.NoSpace {

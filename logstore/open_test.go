@@ -190,7 +190,7 @@ func TestPartlyCreatedFilesAreRemoved(t *testing.T) {
 	names, err := fs.List("/store")
 	must(t, err)
 	names = slices.DeleteFunc(names, func(name string) bool { return name == format.LockName }) // an in-memory disk has no lock file
-	if !slices.Equal(names, []string{format.LogName(1)}) {
+	if !slices.Equal(names, []string{format.LogName(1), format.NewestName}) {
 		t.Fatalf("files %q", names)
 	}
 }

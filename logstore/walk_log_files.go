@@ -48,6 +48,8 @@ type walker struct {
 	parts []foundFile // ascending; none before from's file
 	from  ckpt.Position
 	freed map[format.FileSeq]bool // files that are expected to be missing
+	// newest is a file that the log is known to have reached, or 0.
+	newest format.FileSeq
 	// ends has the end page of each log file whose next file, which recorded that, is gone.
 	ends          map[format.FileSeq]format.PageNo
 	ignoreFooters bool // read batches, not footers
@@ -97,7 +99,7 @@ func (w *walker) walk() error {
 			return err
 		}
 	}
-	return nil
+	return w.checkNewest()
 }
 
 // length returns roughly how many bytes of the log were walked, including damaged ranges.

@@ -85,6 +85,7 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.ChecksumOmitsOffset:       logFormat,
 	mutant.StaleFrame:                logFormat,
 	mutant.TornByOneChecksum:         "./logstore -run ^TestCrashFormat5$",
+	mutant.NewestFileUnnamed:         "./logstore -run ^TestNewest",
 	mutant.CorruptLeafAccepted:       "./logstore -run ^TestDamagedCheckpoint",
 	mutant.EvictBeforeCheckpoint:     "./logstore -run ^TestPagedIndexMatchesModel",
 	mutant.CheckpointDropsJournal:    "./logstore -run ^TestPagedIndexMatchesModel",

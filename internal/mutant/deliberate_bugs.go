@@ -14,6 +14,7 @@ const (
 	BlindRelocation     Mutant = "blind-relocation"      // a RELOC is applied although its block has since been overwritten
 	StaleFrame          Mutant = "stale-frame"           // a frame from a file's previous use is accepted
 	TornByOneChecksum   Mutant = "torn-by-one-checksum"  // the last batch counts as whole if its blocks have the right CRC32C (T14)
+	NewestFileUnnamed   Mutant = "newest-file-unnamed"   // nothing records which log file is the newest (T14)
 
 	FreeBeforeCheckpoint   Mutant = "free-before-checkpoint"  // a cleaned file is freed although replay still needs it
 	InconsistentCheckpoint Mutant = "inconsistent-checkpoint" // a checkpoint's log position does not match its contents
@@ -296,7 +297,7 @@ const (
 // OfLogStore lists the mutants that the log store's crash tests must detect.
 func OfLogStore() []Mutant {
 	return []Mutant{
-		NoSync, OverlappingBatches, ChecksumOmitsOffset, AppendAfterTear, BlindRelocation, StaleFrame, TornByOneChecksum,
+		NoSync, OverlappingBatches, ChecksumOmitsOffset, AppendAfterTear, BlindRelocation, StaleFrame, TornByOneChecksum, NewestFileUnnamed,
 		FreeBeforeCheckpoint, InconsistentCheckpoint, CorruptLeafAccepted, CorruptFooterAccepted, NoSyncAtStartup,
 		EvictBeforeCheckpoint, CheckpointDropsJournal, JournalCountedTwice, PagedLeafUnchecked, RebuiltLeafUnchecked, RefillFromOlderPeer,
 	}
