@@ -35,8 +35,8 @@ func typeAtShell(t *testing.T, line string, env ...string) (user *os.File, shell
 	return user, shell
 }
 
-// fakeSudo runs its arguments as the terminal's foreground job, as sudo does, but with no privileges.
-func fakeSudo() {
+// runInForeground runs its arguments as the terminal's foreground job, as sudo and tini do.
+func runInForeground() {
 	cmd := exec.Command(os.Args[1], os.Args[2:]...)
 	cmd.Stdin, cmd.Stderr, cmd.SysProcAttr = os.Stdin, os.Stderr, &unix.SysProcAttr{Foreground: true}
 	if err := cmd.Run(); err != nil {
@@ -61,6 +61,7 @@ func TestL20OnlyTypedCommandsAsk(t *testing.T) {
 		{"script", `sh -c '$DELETE; exit'`, false},
 		{"script under ssh -t", `exec sh -c '$DELETE; exit'`, false},
 		{"script with sudo", `sh -c 'sudo $DELETE; exit'`, false},
+		{"container with an init process", `exec tini $DELETE`, false},
 	} {
 		volume := fmt.Sprint("v", i)
 		sextant("volume", "create", volume, "--size", "1MiB")

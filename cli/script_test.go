@@ -46,7 +46,8 @@ func (c leakCheckedMain) Run() int {
 func TestMain(m *testing.M) {
 	cli.CheckOutputs()
 	testscript.Main(leakCheckedMain{m}, map[string]func(){
-		"sudo": fakeSudo,
+		"sudo": runInForeground,
+		"tini": runInForeground,
 		"sextant": func() {
 			run := func() int { return cli.Main("v-test", os.Args, os.Stdout, os.Stderr) }
 			if os.Getenv(terminalVariable) != "" {

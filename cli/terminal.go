@@ -5,6 +5,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
@@ -43,22 +44,26 @@ func typedAtShell() bool {
 	if err != nil || int(foreground) != unix.Getpgrp() {
 		return false
 	}
-	pid := outermostSudo()
+	pid := outermostWrapper()
 	group, groupErr := unix.Getpgid(pid)
 	session, sessionErr := unix.Getsid(pid)
 	return groupErr == nil && sessionErr == nil && group == pid && session != pid
 }
 
-// outermostSudo returns the ID of the sudo process that runs this one, or else this process's own.
-// sudo makes its command the foreground job of a new terminal, even when a script calls it.
-func outermostSudo() int {
+// foregroundWrappers make their command the terminal's foreground job, even when a script calls them.
+// All but sudo are the init processes of containers.
+var foregroundWrappers = []string{"(sudo)", "(tini)", "(docker-init)", "(podman-init)", "(catatonit)"}
+
+// outermostWrapper returns the ID of the foreground wrapper that runs this process, or else its own.
+func outermostWrapper() int {
 	pid, parent := os.Getpid(), os.Getppid()
 	for {
-		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", parent)) // a hidden parent does not count as sudo
-		var sudo int
-		if _, err := fmt.Sscanf(string(stat), "%d (sudo) %s %d", &sudo, new(string), &parent); err != nil {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", parent)) // a hidden parent does not count as a wrapper
+		var wrapper int
+		var name string
+		if _, err := fmt.Sscan(string(stat), &wrapper, &name, new(string), &parent); err != nil || !slices.Contains(foregroundWrappers, name) {
 			return pid
 		}
-		pid = sudo
+		pid = wrapper
 	}
 }
