@@ -66,7 +66,7 @@ func (c *Client) create(ctx context.Context, p Point, name string, replaced meta
 func (cr *creation) mayBeLazy(ctx context.Context, clusterLost bool) (bool, error) {
 	const first = "copying all data before volume %s can be used, because "
 	if cr.encrypts { // nothing authenticates a plaintext origin, and the operator may want to delete it
-		cr.warn("the restore point is not encrypted, but volume %s stays so: its data is copied and encrypted first. "+
+		cr.warn("the restore point is not encrypted, but volume %s stays encrypted: its data is copied and encrypted first. "+
 			"The plaintext remains in the backup of volume %v", cr.name, cr.from.At.ID)
 		return false, nil
 	}

@@ -72,6 +72,11 @@ func (r *clusterRestore) checkNotDrill(ctx context.Context, v *metadata.Volume, 
 	if err != nil || slices.Contains(sources, source.ID) {
 		return err
 	}
-	return block.Errorf(block.Exists, "the cluster already has a volume of that name, which was restored at %s and may have a drill's data "+
+	return nameTaken(v)
+}
+
+// nameTaken returns the error for a volume that has the name of one that is being restored.
+func nameTaken(v *metadata.Volume) error {
+	return block.Errorf(block.Exists, "the cluster already has a volume of that name, which was created at %s and may have a drill's data "+
 		"(if so, rename or delete that one, and repeat this command)", timeparse.Format(v.Created))
 }

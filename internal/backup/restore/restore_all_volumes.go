@@ -30,6 +30,8 @@ type ClusterVolume struct {
 	Error   string
 	Skipped string // why it was left out, which is no failure
 	Warning string // it was restored, but from an older object than the newest (K40)
+
+	nameTaken bool // that is why it failed
 }
 
 // ClusterOptions select what RestoreCluster restores.
@@ -78,7 +80,11 @@ func summarize(results []ClusterVolume) error {
 			errs = append(errs, block.Errorf(kind, format, n, block.Counted(len(results), "volume")))
 		}
 	}
-	count(block.Unavailable, "could not restore %d of %s", func(v ClusterVolume) string { return v.Error })
+	failure := block.Exists // repeating the command does not help
+	if slices.ContainsFunc(results, func(v ClusterVolume) bool { return v.Error != "" && !v.nameTaken }) {
+		failure = block.Unavailable
+	}
+	count(failure, "could not restore %d of %s", func(v ClusterVolume) string { return v.Error })
 	count(block.Corrupt, "the backup has lost the latest writes to %d of %s", func(v ClusterVolume) string { return v.Lost })
 	count(block.Corrupt, "restored %d of %s with a warning", func(v ClusterVolume) string { return v.Warning })
 	return errors.Join(errs...)
@@ -178,7 +184,7 @@ func (r *clusterRestore) announce(v *catalog.Volume, o outcome) ClusterVolume {
 	j, restored, err := o.result, o.restored, o.err
 	switch {
 	case err != nil:
-		if j.Error = err.Error(); errors.Is(err, block.Exists) {
+		if j.Error, j.nameTaken = err.Error(), errors.Is(err, block.Exists); j.nameTaken {
 			flags := fmt.Sprintf("--from %q", r.Store)
 			if !r.past.IsZero() {
 				flags += " --time " + timeparse.Exact(r.past)
@@ -257,7 +263,7 @@ func (r *clusterRestore) recreate(ctx context.Context, v *catalog.Volume, j *Clu
 		r.checkRestored(v, &existing, p.description, j)
 		return existing, nil
 	case err == nil:
-		return restored, block.Errorf(block.Exists, "the cluster already has a volume of that name")
+		return restored, nameTaken(&existing)
 	case !errors.Is(err, block.NotFound):
 		return restored, err
 	}
