@@ -114,8 +114,8 @@ func pointFlag() cli.Flag {
 		DefaultText: "none"}
 }
 
-func copiesFlag() cli.Flag {
-	return &cli.IntFlag{Name: "copies", Usage: "number of copies of each protection group", DefaultText: "same as the source"}
+func copiesFlag(byDefault string) cli.Flag {
+	return &cli.IntFlag{Name: "copies", Usage: "number of copies of each protection group", DefaultText: byDefault}
 }
 
 func restoreOptions(c *cli.Context) restore.Options {

@@ -32,7 +32,7 @@ func restoreVolumeCommand() *cli.Command {
 			`sextant volume restore db db-old --time "10m ago"`, "sextant volume restore db@before-upgrade db-old",
 			"sextant volume restore data,wal@before-upgrade data2,wal2"),
 		Flags: adminFlags(
-			stringFlag("time", "now", timeparse.Forms), pointFlag(), copiesFlag(), wholeFlag(), clusterLostFlag(), storeFlag(), withFlag(), ifNotExistsFlag(),
+			stringFlag("time", "now", timeparse.Forms), pointFlag(), copiesFlag("same as the source"), wholeFlag(), clusterLostFlag(), storeFlag(), withFlag(), ifNotExistsFlag(),
 		),
 		Action: restoreAction([]string{"SOURCE", "NEW"}, restoreVolume),
 	}
@@ -107,7 +107,7 @@ func cloneCommand() *cli.Command {
 			SOURCE is a volume in its current state, VOLUME@SNAPSHOT, or VOLUME@TIME. The clone can be used at
 			once, and copies its data from the backup store in the background while it is attached.`,
 			"sextant volume clone db db-test", "sextant volume clone image@golden vm1"),
-		Flags:  adminFlags(pointFlag(), copiesFlag(), wholeFlag(), clusterLostFlag(), storeFlag(), withFlag(), ifNotExistsFlag()),
+		Flags:  adminFlags(pointFlag(), copiesFlag("same as the source"), wholeFlag(), clusterLostFlag(), storeFlag(), withFlag(), ifNotExistsFlag()),
 		Action: restoreAction([]string{"SOURCE", "NEW"}, cloneVolume),
 	}
 }
@@ -134,7 +134,7 @@ func rollbackCommand() *cli.Command {
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "time", Usage: timeparse.Forms, EnvVars: envVars("time")},
 			&cli.BoolFlag{Name: "partial", Usage: "roll back only the named volumes of a snapshot set, although they may then not match the others"},
-			pointFlag(), copiesFlag(), clusterLostFlag(), storeFlag(), withFlag(),
+			pointFlag(), copiesFlag("unchanged"), clusterLostFlag(), storeFlag(), withFlag(),
 		),
 		Action: longAdminAction([]string{"VOLUME"}, rollbackVolume),
 	}

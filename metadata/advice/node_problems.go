@@ -289,7 +289,7 @@ func nodeProblems(st metadata.Status, n metadata.Node) (all []metadata.Problem) 
 	case h.Fullness >= metadata.DiskFull:
 		all = append(all, severe(nodeProblem(metadata.ProblemDiskFull, n.ID,
 			fmt.Sprintf("its disk at %s is full (%d%% used) and refuses writes; reads work, and writes go to the other copies", h.Folder, percent),
-			"delete volumes, trim data, raise its --capacity, or "+addNodes+"; it then recovers automatically"+fullDiskMoves(st, n))))
+			"delete volumes or other programs' files, trim data, raise its --capacity, or "+addNodes+"; it then recovers automatically"+fullDiskMoves(st, n))))
 	case h.Fullness >= metadata.NearlyFull:
 		all = append(all, severe(nodeProblem(metadata.ProblemDiskNearlyFull, n.ID, fmt.Sprintf("is %d%% full", percent),
 			addNodes+", add disk space, or delete data before it refuses writes (at 90%)"+fullDiskMoves(st, n))))
