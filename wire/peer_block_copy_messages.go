@@ -118,18 +118,37 @@ func (m *Marks) Decode(meta []byte) error {
 //	 0 64  identity
 //	64  4  block
 //	68  4  blocks   at most MaxReadBlocks, all in one leaf
+//	72  4  damaged  only if it is not 0
 type Take struct {
 	Identity
-	Block block.Index
-	Count block.Count
+	Block   block.Index
+	Count   block.Count
+	Damaged OnDamage
 }
+
+// OnDamage says how a peer answers a TAKE if it cannot read some of the blocks. Any value but
+// RefuseDamaged needs feature level DisksLevel.
+type OnDamage uint32
+
+// The values are part of the protocol.
+const (
+	RefuseDamaged OnDamage = iota // refuse the whole range as corrupt
+	SkipDamaged                   // send them as RunLost; the requester ignores those runs
+	// SalvageDamaged repairs them from the other copies, and sends as RunLost those that no copy has
+	// (rule S5). The requester stores those runs.
+	SalvageDamaged
+)
 
 // Append adds the message as a frame to b.
 func (m *Take) Append(b []byte, tag Tag) []byte {
 	b, start := appendHeader(b, TypeTake, tag)
 	b = m.Identity.append(b)
 	b = binary.LittleEndian.AppendUint32(b, uint32(m.Block))
-	return finish(binary.LittleEndian.AppendUint32(b, uint32(m.Count)), start, 0)
+	b = binary.LittleEndian.AppendUint32(b, uint32(m.Count))
+	if m.Damaged != RefuseDamaged {
+		b = binary.LittleEndian.AppendUint32(b, uint32(m.Damaged))
+	}
+	return finish(b, start, 0)
 }
 
 // Decode reads the meta part of a frame. Error kind: Invalid.
@@ -138,6 +157,11 @@ func (m *Take) Decode(meta []byte) error {
 	m.Identity.decode(&d)
 	m.Block = block.Index(d.u32())
 	m.Count = block.Count(d.u32())
+	if m.Damaged = RefuseDamaged; len(d.b) > 0 {
+		if m.Damaged = OnDamage(d.u32()); m.Damaged != SkipDamaged && m.Damaged != SalvageDamaged {
+			d.fail("unknown treatment %d of damaged blocks", m.Damaged)
+		}
+	}
 	if n := m.Count; n == 0 || n > MaxReadBlocks || block.Count(m.Block)%LeafBlocks+n > LeafBlocks {
 		d.fail("the range at block %d of %d blocks is not within one 2 MiB index leaf", m.Block, m.Count)
 	}

@@ -106,6 +106,7 @@ const (
 	RunData RunKind = iota + 1 // written bytes
 	RunZero                    // zeroes that are allocated
 	RunHole                    // never written, or trimmed: zeroes, not allocated
+	RunLost                    // written bytes that the sender cannot read; only in LEAF, if TAKE permits it
 )
 
 // Run is a sequence of consecutive blocks of one kind. It takes 8 bytes on the wire.
@@ -173,7 +174,7 @@ func (m *Data) decode(d *decoder, typ Type, payloadLen int) error {
 	var data uint64
 	for range runs {
 		count, kind := block.Count(d.u32()), d.u32()
-		if count == 0 || kind < uint32(RunData) || kind > uint32(RunHole) {
+		if count == 0 || kind < uint32(RunData) || kind > uint32(RunLost) || kind == uint32(RunLost) && typ.Plain() != TypeLeaf {
 			d.fail("invalid extent of %d blocks of kind %d", count, kind)
 			return d.err
 		}

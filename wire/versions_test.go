@@ -49,3 +49,24 @@ func TestL8FieldsAreOptional(t *testing.T) {
 		}
 	}
 }
+
+func TestS5LostRunsAreOptional(t *testing.T) {
+	id := Identity{Cluster: block.ClusterID{1}, Volume: block.VolumeID{2}, Segment: block.SegmentID{3}, Epoch: 1, Member: 1}
+	var take Take
+	for damaged, size := range map[OnDamage]int{RefuseDamaged: 72, SkipDamaged: 76, SalvageDamaged: 76, SalvageDamaged + 1: 0} {
+		m := Take{Identity: id, Count: 1, Damaged: damaged}
+		meta := m.Append(nil, 1)[HeaderSize:]
+		if err := take.Decode(meta); (err == nil) != (size > 0) || err == nil && (take != m || len(meta) != size) {
+			t.Errorf("%d bytes for %+v: %+v, %v", len(meta), m, take, err)
+		}
+	}
+	leaf := Leaf{Data: Data{Runs: []Run{{1, RunLost}}}}
+	if err := new(Leaf).Decode(leaf.Append(nil, 1)[HeaderSize:], TypeLeaf, 0); err != nil {
+		t.Error(err)
+	}
+	for _, typ := range []Type{TypeData, TypeRuns} { // a gateway would take it for zeroes
+		if new(Data).Decode(leaf.Data.Append(nil, typ, 1)[HeaderSize:], typ, 0) == nil {
+			t.Errorf("%v may have a lost run", typ)
+		}
+	}
+}

@@ -143,6 +143,11 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.PurgeUnneeded:        "./internal/repair -run ^TestL9Purge",
 	mutant.AdviceUnchecked:      "./internal/metadata/leader -run ^TestL9Advice",
 
+	mutant.SalvageAtOnce:        "./segmentd/pull -run ^TestS5",
+	mutant.SalvageWithoutRepair: "./segmentd -run ^TestS5",
+	mutant.SalvageIgnoresAbsent: "./segmentd -run ^TestS5",
+	mutant.SalvageOnReadError:   "./segmentd -run ^TestS5",
+
 	mutant.AnyRoleIsClient:   "./internal/gateway -run ^TestL15AccessTable",
 	mutant.NameIsCertificate: "./internal/gateway -run ^TestL15AccessTable",
 

@@ -96,6 +96,14 @@ const (
 	OpenWithoutAllSurvivors Mutant = "open-without-all-survivors" // a group that continues without its lost copies opens with only a quorum of the survivors (R30)
 )
 
+// Mutants of the rule for blocks that no copy has (S5).
+const (
+	SalvageAtOnce        Mutant = "salvage-at-once"        // lost runs are permitted before every donor has refused the leaf
+	SalvageWithoutRepair Mutant = "salvage-without-repair" // a donor sends a lost run without asking the other copies
+	SalvageIgnoresAbsent Mutant = "salvage-ignores-absent" // a copy that is down, but not declared lost, is assumed to lack the block
+	SalvageOnReadError   Mutant = "salvage-on-read-error"  // one read error makes a block count as lost
+)
+
 // Mutants of the metadata members, which a dedicated model detects.
 const (
 	VoteBeforeCommitKnown Mutant = "vote-before-commit-known" // a member votes before it has learned the committed position (D8)
@@ -453,6 +461,7 @@ func OfAvailability() []Mutant {
 		TimeoutCountsQueueing, NoReservedMemory, NoDeadline, ConnectedMeansComplete, WorkerFencesWriter,
 		UnopenedIgnored, UncleanTrusted, NoWaitForFailedWrites, RemovedClientReturns, AnyRoleIsClient,
 		NameIsCertificate, PlaceOnUnreachable, ZoneRestoreDelayed, AdviceUnchecked, ChangeNeverCancelled, PurgeUnneeded,
+		SalvageAtOnce, SalvageWithoutRepair, SalvageIgnoresAbsent, SalvageOnReadError,
 	}
 }
 

@@ -1,6 +1,8 @@
 package pull
 
 import (
+	"slices"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/mutant"
 )
@@ -68,6 +70,7 @@ func (m *Machine) floorIsCut() bool { return m.since == m.floor && m.recordsSinc
 // local log; once that is done, the state machine asks a peer which block ranges have changed.
 func (m *Machine) startListing() {
 	m.phase, m.asked, m.from = Listing, true, -1
+	m.setSalvaging(false)
 	m.ask(Effect{Kind: BeginHydration})
 }
 
@@ -135,29 +138,71 @@ func (m *Machine) copyLeaves() {
 	if m.best(m.ahead, higher) >= 0 {
 		worth = m.ahead
 	}
-	for n := 1; n <= LeafWindow; n++ { // spread the leaves evenly
+	if m.askLeaves(worth); m.inFlight > 0 {
+		return
+	}
+	refused := !m.salvaging && m.best(func(d *donor) bool { return worth(d) && len(d.refused) > 0 }, higher) >= 0
+	mayAvoid := !refused || m.avoided == 0 || m.avoided == m.rounds
+	if refused && mayAvoid {
+		m.avoided = m.rounds
+		m.askLeaves(m.newer) // an older version of the leaf will do if the records since are available
+	}
+	switch {
+	case m.inFlight > 0:
+	case mayAvoid && m.floorIsCut():
+		m.abandonLeaves()
+	case refused:
+		m.setSalvaging(true)
+		m.copyLeaves()
+	default:
+		m.fail(block.Unavailable, "no available peer has the remaining %d of %d block ranges", len(m.todo), m.total)
+	}
+}
+
+// askLeaves spreads the remaining leaves evenly over up to MaxDonors peers. No peer is asked for a
+// leaf that it has refused.
+func (m *Machine) askLeaves(worth func(*donor) bool) {
+	for n := 1; n <= LeafWindow; n++ {
 		donors := 0
 		for i := range m.peers {
 			d := &m.peers[i]
 			if !m.usable(Peer(i)) || !worth(d) || donors == MaxDonors {
 				continue
 			}
+			next := slices.IndexFunc(m.todo, func(b block.Index) bool { return !d.refused[b] })
+			if next < 0 && d.leaves == 0 {
+				continue
+			}
 			donors++
-			if len(m.todo) == 0 || d.leaves >= n {
+			if next < 0 || d.leaves >= n {
 				continue
 			}
 			d.leaves++
 			m.inFlight++
-			m.ask(Effect{Kind: AskLeaf, Peer: Peer(i), Block: m.todo[0]})
+			m.ask(Effect{Kind: AskLeaf, Peer: Peer(i), Block: m.todo[next], Salvage: m.salvaging || mutant.On(mutant.SalvageAtOnce)})
+			m.todo[next] = m.todo[0]
 			m.todo = m.todo[1:]
 		}
 	}
-	switch {
-	case m.inFlight > 0:
-	case m.floorIsCut():
-		m.abandonLeaves()
-	default:
-		m.fail(block.Unavailable, "no available peer has the remaining %d of %d block ranges", len(m.todo), m.total)
+}
+
+// handleRefused queues a leaf again that a peer has refused. The peer still supplies other leaves.
+func (m *Machine) handleRefused(in *Input) {
+	d := &m.peers[in.Peer]
+	d.leaves--
+	m.inFlight--
+	m.todo = append(m.todo, in.Block)
+	if d.refused == nil {
+		d.refused = make(map[block.Index]bool)
+	}
+	d.refused[in.Block] = true
+}
+
+// setSalvaging lets each peer be asked for each leaf once more.
+func (m *Machine) setSalvaging(on bool) {
+	m.salvaging = on
+	for i := range m.peers {
+		m.peers[i].refused = nil
 	}
 }
 

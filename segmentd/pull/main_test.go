@@ -22,7 +22,11 @@ func describe(fx []Effect) string {
 		case AskMarks:
 			all = append(all, fmt.Sprintf("marks %d after %d from %d", e.Peer, e.After, e.Block))
 		case AskLeaf:
-			all = append(all, fmt.Sprintf("leaf %d %d", e.Peer, e.Block))
+			verb := "leaf"
+			if e.Salvage {
+				verb = "salvage"
+			}
+			all = append(all, fmt.Sprintf("%s %d %d", verb, e.Peer, e.Block))
 		case Hydrate:
 			all = append(all, fmt.Sprintf("hydrate %d", e.Cut))
 		}

@@ -33,6 +33,7 @@ type peerOf struct {
 	usable, dead      bool
 	scl, floor, reach block.LSN // reach is where the log begins
 	settles           bool
+	damaged           bool // it refuses some leaves
 }
 
 // do executes the machine's effects, by queuing their results.
@@ -100,6 +101,10 @@ func (w *model) ask(e Effect) {
 		w.due = append(w.due, in)
 	case AskLeaf:
 		w.send(e.Peer)
+		if p.damaged && rapid.IntRange(0, 3).Draw(w.t, "refuses") == 0 {
+			w.due = append(w.due, Input{Kind: Refused, Peer: e.Peer, Block: e.Block})
+			return
+		}
 		w.due = append(w.due, Input{Kind: Taken, Peer: e.Peer, Block: e.Block, Cut: p.floor})
 	}
 }
@@ -159,7 +164,7 @@ func (w *model) deliver() {
 		w.listed[in.Block] = true
 		w.as(in.Cut)
 		w.inFlight[in.Peer]--
-	case Lost:
+	case Lost, Refused:
 		if in.Block != noBlock {
 			w.inFlight[in.Peer]--
 		}
@@ -184,6 +189,7 @@ func TestR22PullQuick(t *testing.T) {
 		for range rapid.IntRange(0, 5).Draw(t, "peers") {
 			p := peerOf{usable: rapid.IntRange(0, 3).Draw(t, "usable") > 0, scl: lsn("scl", 1, 200), settles: rapid.Bool().Draw(t, "settles")}
 			p.floor = lsn("floor", 0, int(p.scl))
+			p.damaged = rapid.IntRange(0, 3).Draw(t, "damaged") == 0
 			p.reach = lsn("reach", 0, int(p.floor))
 			w.peers = append(w.peers, p)
 		}

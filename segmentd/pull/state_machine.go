@@ -59,6 +59,9 @@ type donor struct {
 	gone   block.LSN
 	noLog  bool
 	leaves int // requested but not yet on disk
+	// refused has the leaves that the peer has refused as damaged, since the last listing or the start
+	// of the salvage.
+	refused map[block.Index]bool
 }
 
 // reaches reports whether the peer's log may still hold the record that follows LSN after.
@@ -102,6 +105,10 @@ type Machine struct {
 	inFlight int // leaves requested but not yet on disk
 	// abandoned is set once this catch-up has given up copying blocks, to replay log records instead.
 	abandoned bool
+	// salvaging is set once all donors have refused the remaining leaves (rule S5). Before that, the
+	// machine tries once to do without those leaves; avoided is the round in which it did.
+	salvaging bool
+	avoided   int
 
 	err     error
 	effects []Effect

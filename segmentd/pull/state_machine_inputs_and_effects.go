@@ -44,6 +44,9 @@ const (
 	Lost
 	// Stop aborts the pull with Err.
 	Stop
+	// Refused answers AskLeaf: Input.Peer has damaged blocks in the range at Input.Block. The caller
+	// sends Lost instead if either side cannot salvage a range (rule S5).
+	Refused
 )
 
 // Input is one event for a Machine. Kind determines which fields are used.
@@ -77,7 +80,8 @@ const (
 	// AskMarks asks Peer to list the leaves (2 MiB block ranges) that changed after LSN After,
 	// starting at Block. Answer with Marks or Lost.
 	AskMarks
-	// AskLeaf fetches the 2 MiB range at Effect.Block from a peer. Answer with input Taken or Lost.
+	// AskLeaf fetches the 2 MiB range at Effect.Block from a peer. Answer with input Taken, Refused
+	// or Lost.
 	AskLeaf
 	// Hydrate finishes copying blocks from peers, so that the local log continues with the records
 	// after the LSN Effect.Cut. The caller answers with the input Hydrated.
@@ -91,6 +95,8 @@ type Effect struct {
 	After, UpTo block.LSN
 	Block       block.Index
 	Cut         block.LSN
+	// Salvage lets the peer answer AskLeaf without the blocks that no copy has intact (rule S5).
+	Salvage bool
 }
 
 // Step processes one input. The returned effects are valid until the next call. Once the phase is
@@ -128,6 +134,8 @@ func (m *Machine) Step(in Input) []Effect {
 		m.handleMarks(&in)
 	case Taken:
 		m.handleTaken(&in)
+	case Refused:
+		m.handleRefused(&in)
 	case Hydrated:
 		m.handleHydrated(&in)
 	case Lost:
