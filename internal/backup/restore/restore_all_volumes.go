@@ -30,8 +30,6 @@ type ClusterVolume struct {
 	Error   string
 	Skipped string // why it was left out, which is no failure
 	Warning string // it was restored, but from an older object than the newest (K40)
-
-	nameTaken bool // that is why it failed
 }
 
 // ClusterOptions select what RestoreCluster restores.
@@ -69,20 +67,20 @@ func (c *Client) RestoreCluster(ctx context.Context, o ClusterOptions) ([]Cluste
 	if err != nil {
 		return nil, err
 	}
-	return results, errors.Join(found.catalog.damage, summarize(results))
+	return results, errors.Join(found.catalog.damage, r.summarize(results))
 }
 
 // summarize returns an error if any volume is missing or incomplete.
-func summarize(results []ClusterVolume) error {
+func (r *clusterRestore) summarize(results []ClusterVolume) error {
 	var errs []error
 	count := func(kind block.Kind, format string, text func(ClusterVolume) string) {
 		if n := sliceutil.Count(results, func(v ClusterVolume) bool { return text(v) != "" }); n > 0 {
 			errs = append(errs, block.Errorf(kind, format, n, block.Counted(len(results), "volume")))
 		}
 	}
-	failure := block.Exists // repeating the command does not help
-	if slices.ContainsFunc(results, func(v ClusterVolume) bool { return v.Error != "" && !v.nameTaken }) {
-		failure = block.Unavailable
+	failure := block.Unavailable
+	if r.taken == sliceutil.Count(results, func(v ClusterVolume) bool { return v.Error != "" }) {
+		failure = block.Exists // repeating the command does not help
 	}
 	count(failure, "could not restore %d of %s", func(v ClusterVolume) string { return v.Error })
 	count(block.Corrupt, "the backup has lost the latest writes to %d of %s", func(v ClusterVolume) string { return v.Lost })
@@ -97,6 +95,7 @@ type clusterRestore struct {
 	past     time.Time                 // zero: now
 	names    map[string]bool           // the names that are taken
 	existing map[block.VolumeID]string // the volumes that the cluster has, with their names
+	taken    int                       // the volumes that failed because their names are in use
 }
 
 // assignNames names the volumes. Those that the cluster still has keep their present names.
@@ -184,7 +183,8 @@ func (r *clusterRestore) announce(v *catalog.Volume, o outcome) ClusterVolume {
 	j, restored, err := o.result, o.restored, o.err
 	switch {
 	case err != nil:
-		if j.Error, j.nameTaken = err.Error(), errors.Is(err, block.Exists); j.nameTaken {
+		if j.Error = err.Error(); errors.Is(err, block.Exists) {
+			r.taken++
 			flags := fmt.Sprintf("--from %q", r.Store)
 			if !r.past.IsZero() {
 				flags += " --time " + timeparse.Exact(r.past)
