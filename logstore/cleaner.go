@@ -134,6 +134,7 @@ func (c *cleaner) updateRoom() reclaim.Room {
 	c.mu.Unlock()
 	s.throttle.halved.Store(files.waived > 0)
 	s.throttle.set(r.Brake())
+	c.cold.urgent = r.Hurry()
 	return r
 }
 

@@ -95,7 +95,7 @@ type mover struct {
 }
 
 func newMover(s *Store, f *logFile, moves []move) *mover {
-	m := &mover{store: s, file: f, left: moves, out: slab.Get(int(coldBatch))}
+	m := &mover{store: s, file: f, left: moves, out: slab.Get(int(min(urgentColdBatch, s.cfg.MaxBatchBytes)))}
 	for range readAhead {
 		m.idle = append(m.idle, slab.Get(moveSpan*format.PageSize))
 	}
@@ -215,7 +215,7 @@ func (m *mover) moveRun(mv *move, p []byte, from, to int) error {
 		return nil
 	}
 	size := (to - from) * format.PageSize
-	if m.used+size > len(m.out.Bytes()) {
+	if block.ByteCount(m.used+size) > m.store.cleaner.cold.limit() {
 		if err := m.flush(); err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/invariant"
 	"github.com/sextantdisk/sextant/logstore/format"
 	"github.com/sextantdisk/sextant/logstore/reclaim"
@@ -9,6 +10,12 @@ import (
 // coldBatch limits the payload of one write by the garbage collector, so that a client's flush does
 // not wait long behind it. Even with one record per block, the batch's header fits in two pages.
 const coldBatch = coldBatchBlocks * format.PageSize
+
+// urgentColdBatch replaces coldBatch while free files are running out, and clients would otherwise
+// wait for the cleaner itself. Each batch needs its own flush (T14), so with flushes of 10 ms the cleaner
+// moves at most 75 MB/s in small batches, and 375 MB/s in these. It is a multiple of coldBatch, so
+// that coldBlocks holds for both, and it has fewer blocks than format.MaxBatchRecords.
+const urgentColdBatch = 5 * coldBatch
 
 const (
 	coldHeaderPages          = 2
@@ -52,6 +59,26 @@ type coldLog struct {
 	// needsSyncMark is set until an empty SYNCMARK record follows the last write. That record proves
 	// to a replay that the write was durable.
 	needsSyncMark bool
+	// urgent is set while the cleaner is not keeping up with clients.
+	urgent bool
+}
+
+// limit returns the most payload that the next batch may have.
+func (c *coldLog) limit() block.ByteCount {
+	if c.urgent {
+		return min(urgentColdBatch, c.store.cfg.MaxBatchBytes)
+	}
+	return min(coldBatch, c.store.cfg.MaxBatchBytes)
+}
+
+// room returns how many pages the batch may take once it includes it. The file's footer must be able
+// to repeat the batch's header, which can be longer than footerSlack.
+func (c *coldLog) room(it *item) format.PageNo {
+	room, header := c.head.room(), format.PagesFor(c.batch.used+it.d.Size())
+	if header <= footerSlack || c.head.footer.none {
+		return room
+	}
+	return room - min(room, header-footerSlack)
 }
 
 // flush writes the batch of moved blocks durably, and points the indexes at them. On an error it
@@ -141,7 +168,7 @@ func (g *Segment) applyReloc(d *format.Descriptor, to format.Location) {
 
 // add adds a record to the cold batch. If the batch is full, it writes the batch first.
 func (c *coldLog) add(it item) error {
-	limit := min(coldBatch, c.store.cfg.MaxBatchBytes)
+	limit := c.limit()
 	c.needsSyncMark = true
 	if it.d.Encrypted && c.head.plain() { // the file predates the store's first encrypted block
 		if err := c.flush(); err != nil {
@@ -151,7 +178,7 @@ func (c *coldLog) add(it item) error {
 			return err
 		}
 	}
-	if c.batch.add(it, c.head.room(), limit) {
+	if c.batch.add(it, c.room(&it), limit) {
 		return nil
 	}
 	if n := c.fits(&it); n > 0 { // fill files to the last page, or cleaning might free nothing
@@ -163,13 +190,13 @@ func (c *coldLog) add(it item) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	if c.batch.add(it, c.head.room(), limit) {
+	if c.batch.add(it, c.room(&it), limit) {
 		return nil
 	}
 	if err := c.rollOver(classCleaner); err != nil {
 		return err
 	}
-	if !c.batch.add(it, c.head.room(), limit) {
+	if !c.batch.add(it, c.room(&it), limit) {
 		invariant.Violated("a record of %d blocks does not fit into a new log file for garbage collection", it.d.Count)
 	}
 	return nil
@@ -187,7 +214,8 @@ func (c *coldLog) openFileMoves() reclaim.Moves {
 // fits returns how many of the item's moved blocks fit in the rest of the file, or 0 if all do.
 func (c *coldLog) fits(it *item) int {
 	header := 1 + format.PageNo(it.d.Size()/format.PageSize) // the header may grow by this many pages
-	left := c.head.room() - min(c.head.room(), c.batch.pages()+header)
+	room := c.room(it)
+	left := room - min(room, c.batch.pages()+header)
 	if int(left) >= len(it.sums) {
 		return 0 // the limit is the batch or its header, not the file
 	}

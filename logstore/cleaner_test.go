@@ -334,3 +334,18 @@ func TestLongMovesFillTheFile(t *testing.T) {
 		}
 	}
 }
+
+// However long a cold batch's header is, the file's footer has room to repeat it.
+func TestColdBatchLeavesRoomForItsFooter(t *testing.T) {
+	it := item{d: format.Descriptor{Type: format.TypeReloc, Count: 1, Encrypted: true}}
+	f := &logFile{header: format.FileHeader{Version: format.Version, Pages: 4 * footerFrom}}
+	for next := 3 * footerFrom; next < f.header.Pages; next += 7 {
+		c := coldLog{head: head{file: f, next: next}}
+		c.batch.reset()
+		for c.batch.add(it, c.room(&it), urgentColdBatch) {
+			if end := next + c.batch.pages() + f.header.FooterRoom(c.batch.used); end > f.header.Pages {
+				t.Fatalf("%d blocks at page %d and their footer end at page %d of %d", len(c.batch.items), next, end, f.header.Pages)
+			}
+		}
+	}
+}
