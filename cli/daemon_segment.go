@@ -185,7 +185,7 @@ func runSegment(c *cli.Context) error {
 	}
 	d.setHealthCheck(s.Failed)
 	segmentnode.RegisterMetrics(d.metrics, s)
-	running, release := d.untilSafeStop(registry)
+	running, release := d.untilStop(registry, s.Store())
 	defer release()
 	d.announce("listen", s.Addr().String(), "node", string(s.Identity().Node))
 	return d.wait(running, s.Done(), s.Err)

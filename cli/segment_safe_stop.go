@@ -6,10 +6,12 @@ import (
 	"os/signal"
 	"regexp"
 	"sync"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/sextantdisk/sextant/internal/segmentnode"
+	"github.com/sextantdisk/sextant/logstore"
 )
 
 func safeStopFlag() cli.Flag {
@@ -33,10 +35,17 @@ func checkSafeStopFlags(c *cli.Context) error {
 	return nil
 }
 
-// untilSafeStop returns a context that is done when the segment daemon should exit (U24). A second
-// SIGTERM does not end the wait, because a restarted kubelet may send one.
-func (d *daemon) untilSafeStop(registry *segmentnode.Registry) (_ context.Context, release func()) {
-	if !d.c.Bool("safe-stop") || d.c.Context.Err() != nil {
+// stopCheckpointTimeout limits the checkpoint before a stop. With the 25 s that closing may take, it
+// stays below the 90 s after which systemd kills a daemon. It is enough for the whole index of a
+// disk of 8 TB, 19 GB, at 320 MB/s.
+const stopCheckpointTimeout = time.Minute
+
+// untilStop returns a context that is done when the segment daemon should exit. After SIGTERM the
+// daemon keeps serving while it takes a checkpoint. Only then does --safe-stop ask for permission
+// (U24), because a permitted daemon no longer sends heartbeats. SIGINT ends both waits. A second
+// SIGTERM does not, because a restarted kubelet may send one.
+func (d *daemon) untilStop(registry *segmentnode.Registry, store *logstore.Store) (_ context.Context, release func()) {
+	if d.c.Context.Err() != nil {
 		return d.c.Context, func() {}
 	}
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(d.c.Context), os.Interrupt)
@@ -47,6 +56,10 @@ func (d *daemon) untilSafeStop(registry *segmentnode.Registry) (_ context.Contex
 		case <-ctx.Done():
 			return
 		case <-d.c.Context.Done():
+		}
+		d.checkpointBeforeStop(ctx, store)
+		if !d.c.Bool("safe-stop") {
+			return
 		}
 		watchClusterCerts(ctx, d.peers, d.log) // the first watch has ended with the signal
 		if name := d.c.String("safe-stop-while"); name != "" {
@@ -62,5 +75,18 @@ func (d *daemon) untilSafeStop(registry *segmentnode.Registry) (_ context.Contex
 	return ctx, func() {
 		stop()
 		waiting.Wait()
+	}
+}
+
+// checkpointBeforeStop spares the next start a replay of up to eight times the index. store is nil
+// if the log could not be opened.
+func (d *daemon) checkpointBeforeStop(ctx context.Context, store *logstore.Store) {
+	if store == nil || store.Failed() != nil {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, stopCheckpointTimeout)
+	defer cancel()
+	if err := store.Checkpoint(limited); err != nil && ctx.Err() == nil {
+		d.log.Warn("stopping without a checkpoint; the next start will take longer", "err", err)
 	}
 }

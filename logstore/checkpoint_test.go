@@ -1,16 +1,22 @@
 package logstore
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/vfs"
+	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
+	"github.com/sextantdisk/sextant/internal/vfs/memfs"
 	"github.com/sextantdisk/sextant/internal/vfs/vfstest"
 	"github.com/sextantdisk/sextant/logstore/ckpt"
 	"github.com/sextantdisk/sextant/logstore/format"
@@ -289,4 +295,52 @@ func TestUrgentCheckpointSkipsPauses(t *testing.T) {
 	if s.ckpt.durable() == 0 || s.ckpt.skipPauses.Load() {
 		t.Fatalf("checkpoint %d, hasty %v", s.ckpt.durable(), s.ckpt.skipPauses.Load())
 	}
+}
+
+// A planned stop must not wait for the pauses of a checkpoint in progress, nor rely on that one,
+// which lacks the latest writes.
+func TestCheckpointOvertakesAPacedOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, memfs.New(0), Config{FileSize: block.MiB, CheckpointEvery: NoCheckpoints})
+		g := create(t, s, 1)
+		dirty := func() {
+			for leaf := range 4 * ckpt.LeavesPerWrite {
+				put(t, g, write(max(g.SCL()+1, lsn(1, 1)), g.SCL(), block.Index(leaf*leafBlocks), 1))
+			}
+			must(t, g.SetFloor(g.SCL()))
+		}
+		dirty()
+		paced := s.ckpt.request()
+		synctest.Wait()
+		dirty()
+		began := time.Now()
+		if s.ckpt.durable() >= paced {
+			t.Fatal("the first checkpoint did not pause: the test proves nothing")
+		}
+		must(t, s.Checkpoint(t.Context()))
+		if took := time.Since(began); took > 0 || s.ckpt.durable() <= paced {
+			t.Errorf("checkpoint %d is durable after %v, want %d at once", s.ckpt.durable(), took, paced+1)
+		}
+	})
+}
+
+func TestCheckpointReturnsIfTheDiskCannotWriteIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := faultfs.Wrap(memfs.New(0))
+		s := open(t, disk, Config{FileSize: block.MiB, CheckpointEvery: NoCheckpoints})
+		chainOf(t, create(t, s, 1), 3)
+
+		remove := disk.Add(faultfs.Rule{Ops: faultfs.Write, Pattern: format.StatePrefix + "*", Err: syscall.ENOSPC})
+		wantKind(t, s.Checkpoint(t.Context()), block.Unavailable)
+		remove()
+
+		hung := make(chan struct{})
+		defer close(hung)
+		disk.Add(faultfs.Rule{Ops: faultfs.Write, Pattern: format.StatePrefix + "*", Stall: hung})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := s.Checkpoint(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("on a hung disk: %v", err)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -31,6 +32,7 @@ type checkpointer struct {
 		started, durable ckpt.Generation
 		ended            ckpt.Generation // the last that has succeeded or failed
 		covered          ckpt.Positions  // log positions of the durable checkpoint
+		next             chan struct{}   // if not nil, closed when a checkpoint ends
 	}
 
 	// taking is held while a checkpoint is taken. It guards the fields below.
@@ -69,6 +71,59 @@ const (
 // NoCheckpoints is a value of Config.CheckpointEvery that disables all checkpoints except those
 // that cleaning needs.
 const NoCheckpoints = ^block.ByteCount(0)
+
+// Checkpoint saves the index at full speed, so that the next Open replays only what is logged after
+// the call. Appends continue meanwhile. If ctx ends first, Checkpoint returns its error, even if the
+// disk hangs, and the checkpoint goes on until Close. Error kinds: ReadOnly, Closed, Unavailable.
+func (s *Store) Checkpoint(ctx context.Context) error {
+	if s.cfg.ReadOnly {
+		return block.Errorf(block.ReadOnly, "log store %s is open only for reading", s.dir)
+	}
+	c := &s.ckpt
+	if c.current() {
+		return nil
+	}
+	for g := c.request(); ; {
+		ended, next := c.progress()
+		switch err := s.Failed(); {
+		case c.durable() >= g:
+			return nil
+		case err != nil:
+			return err
+		case ended >= g:
+			return block.Errorf(block.Unavailable, "cannot write a checkpoint in %s", s.dir)
+		}
+		c.expedite() // once more after an earlier checkpoint, whose end has resumed the pauses
+		select {
+		case <-next:
+		case <-s.stop:
+			return errStopped
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// current reports whether Open would have nothing to replay.
+func (c *checkpointer) current() bool {
+	c.store.mu.Lock()
+	applied := c.store.mu.applied
+	c.store.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return applied.Hot.Batch == c.mu.covered.Hot.Batch && applied.Cold.Batch == c.mu.covered.Cold.Batch
+}
+
+// progress returns the last checkpoint that has succeeded or failed, and a channel that is closed
+// when the next one has.
+func (c *checkpointer) progress() (ended ckpt.Generation, next <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.next == nil {
+		c.mu.next = make(chan struct{})
+	}
+	return c.mu.ended, c.mu.next
+}
 
 // request asks for a checkpoint of everything applied so far, and returns its generation without
 // waiting. The checkpoint exists once durable returns that generation or a higher one. A checkpoint
@@ -149,6 +204,10 @@ func (c *checkpointer) begin() ckpt.Generation {
 func (c *checkpointer) finish() {
 	c.mu.Lock()
 	c.mu.ended = c.mu.started
+	if c.mu.next != nil {
+		close(c.mu.next)
+		c.mu.next = nil
+	}
 	c.mu.Unlock()
 	c.store.pager.wake.notify()
 	c.store.pager.saved.notify()
