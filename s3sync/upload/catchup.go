@@ -25,7 +25,13 @@ const (
 	catchPause = time.Second
 	// maxBackoff is the longest pause between two attempts to catch up a group.
 	maxBackoff = 10 * time.Minute
+	// maxFirstHistory limits the records that a group's first backup fetches before it reads the live
+	// blocks instead. Disks with room keep their whole log, which can have terabytes of a 10 GiB group.
+	// A shorter history, as of a new volume, is cheaper to fetch than its leaves are to read.
+	maxFirstHistory = 16 * block.MiB
 )
+
+var errLongHistory = errors.New("the group's history is too long for a first backup")
 
 // catchUpLocked starts catching up a group that is behind, unless it is backing off after a
 // failure.
@@ -58,7 +64,8 @@ func backoffAfter(took time.Duration) time.Duration {
 }
 
 // catchUp brings a group's backup up to the oldest record in the gateway's memory. It fetches the
-// records from a segment. If no log has them any more, it reads all data that has changed.
+// records from a segment. If no log has them any more, or they are too many for a first backup, it
+// reads all data that has changed.
 func (s *session) catchUp(i block.PGIndex) error {
 	s.mu.Lock()
 	state, at := s.mu.journal.State(i)
@@ -77,7 +84,15 @@ func (s *session) catchUp(i block.PGIndex) error {
 		return s.readAll(i, from)
 	}
 	s.readRepairs(i)
+	first, fetched := at == 0, block.ByteCount(0)
 	err := s.tap.Fetch(s.ctx, i, at, from, func(r volume.Records) error {
+		if first && fetched > maxFirstHistory {
+			r.Release()
+			return errLongHistory
+		}
+		for k := range r.All {
+			fetched += block.ByteCount(len(r.All[k].Payload))
+		}
 		at = r.UpTo
 		return s.add(i, r)
 	})
@@ -85,7 +100,7 @@ func (s *session) catchUp(i block.PGIndex) error {
 	case errors.Is(err, block.Mismatch):
 		s.log.Error("the backup contains writes that the volume has since lost; uploading the affected group again", "pg", uint32(i), "last", at.String())
 		return s.readAll(i, from)
-	case errors.Is(err, block.NotFound) || errors.Is(err, block.Corrupt):
+	case errors.Is(err, block.NotFound) || errors.Is(err, block.Corrupt) || errors.Is(err, errLongHistory):
 		return s.readChanged(i, at)
 	case err != nil:
 		return err
@@ -187,7 +202,7 @@ func (s *session) changed(i block.PGIndex, after block.LSN) (leaves []block.Inde
 }
 
 // readChanged backs up the current contents of the leaves (2 MiB block ranges) that changed after
-// an LSN. It is the fallback when no segment's log has the records any more.
+// an LSN. It replaces fetching the records.
 func (s *session) readChanged(i block.PGIndex, after block.LSN) error {
 	leaves, upTo, err := s.changed(i, after)
 	if err != nil {
@@ -207,7 +222,7 @@ func (s *session) readChanged(i block.PGIndex, after block.LSN) error {
 // readLeaves reads the given leaves (2 MiB block ranges) from the volume, and passes their contents
 // to the journal. tolerant is as in readBlocks.
 func (s *session) readLeaves(i block.PGIndex, leaves []block.Index, tolerant bool) error {
-	s.log.Info("reading a group's blocks for the backup, because no segment's log has all the missing records", "pg", uint32(i),
+	s.log.Info("reading a group's blocks for the backup, because the missing records are too many, or in no segment's log", "pg", uint32(i),
 		"bytes", (block.ByteCount(len(leaves)) * block.ByteCount(wire.LeafBlocks) * block.Size).String())
 	size := block.Index(s.tap.Volume().Geometry.PGSize / block.Size)
 	for _, leaf := range leaves {

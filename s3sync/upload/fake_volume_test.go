@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/backup/uploadapi"
@@ -81,6 +82,8 @@ type opening struct {
 	clock  clock.Clock
 	backup volume.Backup
 	wake   chan struct{}
+	// fetched counts the records that Fetch has delivered.
+	fetched atomic.Int64
 
 	// These are guarded by disk.mu.
 	seq            block.Seq
@@ -220,7 +223,13 @@ func (o *opening) Fetch(_ context.Context, g block.PGIndex, after, upTo block.LS
 	case r.All[0].Prev != after:
 		return block.Mismatch
 	}
-	return visit(r)
+	for page := range slices.Chunk(r.All, groupBlocks) {
+		if err := visit(volume.Records{After: page[0].Prev, UpTo: page[len(page)-1].LSN, All: page}); err != nil {
+			return err
+		}
+		o.fetched.Add(int64(len(page)))
+	}
+	return nil
 }
 
 func (o *opening) Changed(_ context.Context, g block.PGIndex, _ block.LSN) ([]block.Index, block.LSN, error) {
