@@ -51,8 +51,8 @@ test: ## run the tests that need only Go: no root, no other programs
 test-system: deps ## as root: lint, race detector, real clusters, guests, short torture, some mutants; STEPS picks steps of scripts/test-system
 	scripts/test-system $(or $(STEPS),lint all)
 
-soak: ## as root, for hours, with new seeds: test-soak, test-race, test-kubernetes, mutants, crash, sim, backup-model and torture
-	$(MAKE) --keep-going test-soak test-race test-kubernetes mutants crash sim backup-model torture
+soak: ## as root, for hours, with new seeds: test-soak, bench-size, test-race, test-kubernetes, mutants, crash, sim, backup-model and torture
+	$(MAKE) --keep-going test-soak bench-size test-race test-kubernetes mutants crash sim backup-model torture
 
 test-soak: deps ## on an idle machine, run every test but test-kubernetes alone, in its long form and with its time limits
 	@scripts/deps bench # PostgreSQL
@@ -116,6 +116,11 @@ BENCH += $(if $(BACKUP),--backup) $(if $(TLS),--tls) $(if $(ENCRYPT),--encrypt)
 bench: deps build ## compare with bare loops, nbdkit, PEER=ceph or BEFORE=binary; ONLY=scenarios; QUICK=1; BACKUP=1, TLS=1 or ENCRYPT=1 measures its cost
 	@for group in bench $(PEER); do scripts/deps $$group; done
 	$(GO) run ./integration/bench/cmd --sextant bin/sextant --out bench/results $(BENCH)
+
+SIZED = $$(grep -rl --include='*_test.go' '^func TestSizeOf' . | xargs dirname | sort -u)
+bench-size: ## count the cost of each background job at two sizes, and extrapolate it to a disk of 8 TB
+	@{ printf 'JOB\tSIZES\tFIGURE\tRESULTS\tLIMIT\t8 TB DISK, 70 %% FULL\n'; $(LONG) -tags system,soak -run '^TestSizeOf' $(SIZED); } | \
+		grep -vE '^(=== | *--- PASS|PASS$$|ok |testing: warning)' | expand -t 28,48,90,106,120
 
 deps: ## install the Debian packages that the tests need, or list the missing ones
 	@scripts/deps

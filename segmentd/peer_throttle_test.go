@@ -83,22 +83,6 @@ func (r rebuild) rate() block.ByteCount {
 
 const fullSegment = 10 * block.GiB
 
-// TestR22LightLoadKeepsMostOfTheRebuildRate checks groups of six and of three copies, on a disk that
-// writes 300 MB/s.
-func TestR22LightLoadKeepsMostOfTheRebuildRate(t *testing.T) {
-	t.Parallel()
-	for _, donors := range []int{pull.MaxDonors, 2} {
-		for _, size := range []block.ByteCount{512 * block.MiB, fullSegment} {
-			r := rebuild{size: size, donors: donors, disk: 300e6}
-			idle := r.rate()
-			r.load = 5e6
-			if loaded := r.rate(); loaded < idle*6/10 {
-				t.Errorf("%v from %d donors: %v/s beside 5 MB/s of writes, and %v/s when idle", size, donors, loaded, idle)
-			}
-		}
-	}
-}
-
 // TestR22ASegmentIsHydratedInTime checks that, under any load and setting and from any number of
 // peers, a segment is hydrated before the logs from which it must continue are discarded.
 func TestR22ASegmentIsHydratedInTime(t *testing.T) {

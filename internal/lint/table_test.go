@@ -92,6 +92,7 @@ var table = map[string]limits{
 	"internal/pollset":         {level: 0, third: []string{unixPath}},
 	"internal/ports":           {level: 0, third: []string{unixPath}},
 	"internal/seeds":           {level: 0, third: []string{"pgregory.net/rapid"}},
+	"internal/sizebench":       {level: 0},
 	"internal/slab":            {level: 0, third: []string{unixPath}},
 	"internal/sliceutil":       {level: 0, pure: true},
 	"internal/release":         {level: 0},

@@ -1,5 +1,7 @@
 package memfs
 
+import "bytes"
+
 // pageSize is the unit in which contents share memory, in bytes.
 const pageSize = 4096
 
@@ -13,6 +15,8 @@ type page struct {
 	b      [pageSize]byte
 }
 
+var zeroPage [pageSize]byte
+
 // lend marks p as shared between files, so that writers copy it first. It needs no lock on the
 // disk's clones, because it modifies only a page that is not shared with them yet.
 func (p *page) lend() {
@@ -21,8 +25,8 @@ func (p *page) lend() {
 	}
 }
 
-// content holds the bytes of a file. Ranges that were never written have no page, and read as
-// zeroes.
+// content holds the bytes of a file. Ranges that were never written, or were last written with
+// whole pages of zeroes, have no page and read as zeroes.
 //
 // Invariant: the last page is zero beyond size, and there are no further pages.
 type content struct {
@@ -86,8 +90,12 @@ func (c *content) readAt(p []byte, off int) int {
 
 func (c *content) writeAt(p []byte, off int) {
 	for len(p) > 0 {
-		at := off % pageSize
-		n := copy(c.own(off / pageSize).b[at:], p)
+		at, n := off%pageSize, pageSize
+		if at == 0 && bytes.HasPrefix(p, zeroPage[:]) {
+			c.pages[off/pageSize] = nil
+		} else {
+			n = copy(c.own(off / pageSize).b[at:], p)
+		}
 		p, off = p[n:], off+n
 	}
 }
