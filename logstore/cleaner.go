@@ -125,7 +125,7 @@ func (c *cleaner) updateRoom() reclaim.Room {
 	s.allocator.refreshLimit()
 	files := s.allocator.room()
 	s.ckpt.relieve(files)
-	sp := s.Space()
+	sp := s.liveSpace()
 	r := reclaim.Room{Free: files.free, Reserve: files.withheld(), Coming: len(c.emptied)}
 	r.Slack = int((sp.Capacity - min(sp.Capacity, sp.Live+sp.Reserved)) / s.cfg.FileSize)
 	c.mu.Lock()
@@ -136,6 +136,14 @@ func (c *cleaner) updateRoom() reclaim.Room {
 	s.throttle.set(r.Brake())
 	c.cold.urgent = r.Hurry()
 	return r
+}
+
+// liveSpace returns the fields Capacity, Live and Reserved of Space. The cleaner needs them after
+// each read, and Space visits every log file: 30,000 on a disk of 8 TB.
+func (s *Store) liveSpace() Space {
+	in := spaceInputs{fileSize: s.cfg.FileSize, live: block.ByteCount(s.liveCounts.total.Load()) * block.Size}
+	in.capacity, in.headroom = s.allocator.limit()
+	return in.space(SpaceOK)
 }
 
 // refresh decides again whether to throttle client writes, after a file was taken or freed.
