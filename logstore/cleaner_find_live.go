@@ -280,7 +280,10 @@ func appendMove(g *Segment, moves []move, r format.Logged, at format.Location, f
 func (c *cleaner) salvageOne(stop <-chan struct{}) bool {
 	s := c.store
 	for _, f := range s.files.Load().all {
-		if !f.sealed.Load() || c.isEmptied(f) || f.live.Load() == f.stuck.Load() || !f.isBroken() || c.awaitsRepair(f) {
+		if !f.isBroken() || c.isEmptied(f) || f.live.Load() == f.stuck.Load() || c.awaitsRepair(f) {
+			continue
+		}
+		if c.sealBroken(f); !f.sealed.Load() {
 			continue
 		}
 		if s.cleaner.freeable(f) {
@@ -386,7 +389,7 @@ func (g *Segment) salvageMoves(moves []move, f *logFile, lost []ckpt.Gap) ([]mov
 	}
 	x.Chain.OffPath(record)
 	g.mu.RUnlock()
-	err := g.eachSettled(func() bool { return x.HasSettledIn(f.header.Seq) }, func(b block.Index, p blockmap.Location, sum block.Sum) {
+	err := g.eachSettled(0, func() bool { return x.HasSettledIn(f.header.Seq) }, func(b block.Index, p blockmap.Location, sum block.Sum) {
 		newest := x.Hydration.Newest(x.Chain.Floor())
 		add(b, format.Unpacked(p), sum, newest, newest)
 	})

@@ -65,6 +65,9 @@ type Config struct {
 	// those in use, so that frequently read files need not be reopened. 0 means DefaultOpenFiles.
 	// Writing takes up to eight more.
 	OpenFiles int
+	// DamageLimit caps each list of damaged locations that is kept in memory. 0 means MaxDamages. A low
+	// limit slows repairs, but no damage is forgotten.
+	DamageLimit int
 	// Direct says whether appends bypass the page cache.
 	Direct DirectMode
 	// ReadOnly opens the store for inspection. Nothing is written, and Enqueue fails with kind
@@ -133,6 +136,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.MaxBatchBytes = cmp.Or(c.MaxBatchBytes, DefaultBatch)
 	c.Spares = cmp.Or(c.Spares, DefaultSpares)
 	c.OpenFiles = cmp.Or(c.OpenFiles, DefaultOpenFiles)
+	c.DamageLimit = cmp.Or(max(c.DamageLimit, 0), MaxDamages)
 	c.footerFrom = cmp.Or(c.footerFrom, footerFrom)
 	c.minOverdraft = cmp.Or(c.minOverdraft, minOverdraft)
 	c.Clock = cmp.Or(c.Clock, clock.Real())

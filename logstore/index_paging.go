@@ -352,11 +352,11 @@ func (p *pager) countAll() error {
 	return nil
 }
 
-// eachSettled calls fn for each settled data block, one leaf at a time, as long as wanted returns
-// true. Both run under the segment's lock. Error kinds: any from readLeaf.
-func (g *Segment) eachSettled(wanted func() bool, fn func(block.Index, blockmap.Location, block.Sum)) error {
+// eachSettled calls fn for each settled data block, one leaf at a time from the leaf of block from,
+// as long as wanted returns true. Both run under the segment's lock. Error kinds: any from readLeaf.
+func (g *Segment) eachSettled(from block.Index, wanted func() bool, fn func(block.Index, blockmap.Location, block.Sum)) error {
 	t := &g.mu.index.Settled
-	for no := 0; ; no++ {
+	for no := int(from / leafBlocks); ; no++ {
 		g.mu.RLock()
 		more := no < t.End() && wanted()
 		g.mu.RUnlock()

@@ -56,8 +56,7 @@ type logFile struct {
 		sync.RWMutex
 		// gaps lists the damaged ranges that a scan of the file skips.
 		gaps []ckpt.Gap
-		// broken lists the pages where a scrub has found a damaged batch header, up to maxBad of
-		// them.
+		// broken lists up to Config.DamageLimit pages where a scrub has found a damaged batch header.
 		broken []format.PageNo
 	}
 }

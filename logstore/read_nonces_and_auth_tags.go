@@ -153,6 +153,12 @@ const searchBack = 64
 func (f *logFile) searchHeader(page format.PageNo, use func(*format.Frame) bool) (ok bool, err error) {
 	rd := newFrameReader(f, f.uncached(true), format.PageNo(f.end.Load()))
 	defer rd.close()
+	if at := format.PageNo(f.headerMap.found.Load()); at != 0 && at < page { // repairs come in block order
+		rd.long = true
+		if st, err := rd.decode(at); err == nil && st == format.FrameGood && page < rd.frame.End() {
+			return use(&rd.frame), nil
+		}
+	}
 	id := f.id(0)
 	for at := page; at > format.HeaderCopies; {
 		at--
@@ -176,6 +182,7 @@ func (f *logFile) searchHeader(page format.PageNo, use func(*format.Frame) bool)
 		}
 		if st == format.FrameGood {
 			f.headerMap.add(&rd.frame.BatchHeader)
+			f.headerMap.found.Store(uint32(at))
 			return use(&rd.frame), nil
 		}
 	}
@@ -192,6 +199,7 @@ func (f *logFile) searchHeader(page format.PageNo, use func(*format.Frame) bool)
 type headerMap struct {
 	words  []atomic.Uint64 // empty if the file cannot hold encrypted blocks
 	footer sync.Once       // loads the footer's map
+	found  atomic.Uint32   // the header that searchHeader found last, or 0
 }
 
 func (m *headerMap) add(h *format.BatchHeader) {

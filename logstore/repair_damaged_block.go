@@ -59,6 +59,29 @@ func (r *Repair) Span() chain.Span { return r.span }
 // checksum, or only one of payload and block is encrypted), NotFound (the block has changed since
 // BeginRepair, or is not damaged), Invalid, and any from Wait.
 func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
+	return r.Enqueue(payload, meta).Wait()
+}
+
+// Enqueue is like Finish, but does not wait, so that many repairs can share a flush. payload must not
+// be modified until the ticket's Wait has returned.
+func (r *Repair) Enqueue(payload []byte, meta block.CipherMeta) *Ticket {
+	g, f := r.seg, r.v.Found
+	t := &Ticket{store: g.store}
+	if err := r.check(payload, meta); err != nil {
+		return t.fail(err)
+	}
+	d := format.Descriptor{
+		Seg: g.idx, Type: format.TypeReloc, LSN: r.v.lsn, Prev: r.v.prev,
+		Block: uint32(r.block), Count: 1, Source: f.At, Encrypted: !meta.IsZero(),
+	}
+	t.one[0] = step{seg: g, internal: &internalRecord{d: d, sums: []block.Sum{f.Sum}, cipherMeta: []block.CipherMeta{meta}, payload: payload}}
+	t.steps = t.one[:]
+	return g.store.enqueue(t)
+}
+
+// check returns nil if the block still needs this repair, and payload fits it. A block that is listed
+// as damaged is rewritten even if it can be read now, because its sector is not to be trusted.
+func (r *Repair) check(payload []byte, meta block.CipherMeta) error {
 	g, b, f := r.seg, r.block, r.v.Found
 	if len(payload) != block.Size {
 		return block.Errorf(block.Invalid, "cannot repair block %d: the replacement has %d bytes, which is not one block", b, len(payload))
@@ -77,14 +100,10 @@ func (r *Repair) Finish(payload []byte, meta block.CipherMeta) error {
 	if sum := block.Checksum(payload); sum != f.Sum && !mutant.On(mutant.RepairWithWrongVersion) {
 		return block.Errorf(block.Mismatch, "block %d of segment %v has checksum %08x, but its replacement has %08x", b, g.id, uint32(f.Sum), uint32(sum))
 	}
-	if g.isIntact(f, meta) {
+	if !g.isBad(b, f.At) && g.isIntact(f, meta) {
 		return block.Errorf(block.NotFound, "block %d of segment %v is not damaged", b, g.id)
 	}
-	d := format.Descriptor{
-		Seg: g.idx, Type: format.TypeReloc, LSN: r.v.lsn, Prev: r.v.prev,
-		Block: uint32(b), Count: 1, Source: f.At, Encrypted: !meta.IsZero(),
-	}
-	return g.store.logInternal(g, &internalRecord{d: d, sums: []block.Sum{f.Sum}, cipherMeta: []block.CipherMeta{meta}, payload: payload})
+	return nil
 }
 
 // RepairAt repairs block b with payload, which another copy returned for a read as of the committed
@@ -273,6 +292,19 @@ func (g *Segment) matchLocked(b block.Index, s chain.Span) (chain.Match, error) 
 // kinds: NotFound (the segment cannot prove that it has that version), Invalid, Corrupt,
 // Unavailable, Closed.
 func (g *Segment) ReadVersion(b block.Index, s chain.Span, dst *ReadResult) error {
+	return dst.complete(g.planVersion(b, s, dst))
+}
+
+// TryReadVersion is to ReadVersion what TryReadAt is to ReadAt, except that it may wait for the disk
+// to identify the version.
+func (g *Segment) TryReadVersion(b block.Index, s chain.Span, dst *ReadResult) (done bool, err error) {
+	if err := g.planVersion(b, s, dst); err != nil {
+		return false, dst.end(err)
+	}
+	return dst.tryCache()
+}
+
+func (g *Segment) planVersion(b block.Index, s chain.Span, dst *ReadResult) error {
 	dst.reset(g, b)
 	if len(dst.Buf) < block.Size {
 		return block.Errorf(block.Invalid, "buffer of %d bytes is too small for a block", len(dst.Buf))
@@ -287,10 +319,10 @@ func (g *Segment) ReadVersion(b block.Index, s chain.Span, dst *ReadResult) erro
 		v = g.versionLocked(m.At, b)
 		return g.resolveLocked(files, m.At, b, 1, dst)
 	})
-	if err == nil {
-		err = g.confirmVersion(m, b, v)
+	if err != nil {
+		return err
 	}
-	return dst.complete(err)
+	return g.confirmVersion(m, b, v)
 }
 
 // complete performs a read whose blocks have been looked up, waiting for the disk if necessary. If

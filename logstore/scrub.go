@@ -63,7 +63,7 @@ func (s *Store) ScrubLeft(at ScrubAt, last uint32) (n block.ByteCount) {
 // checkpoint's index leaves. The caller must pace the calls. Error kinds: Closed, Unavailable (out
 // of descriptors or memory; retry the same step).
 func (s *Store) Scrub(at ScrubAt, last uint32, limit block.ByteCount) (Scrubbed, error) {
-	out, err := s.scrubLog(at, last, limit)
+	out, err := s.scrubLog(at, last, limit, false)
 	if err != nil {
 		return Scrubbed{}, err
 	}
@@ -115,7 +115,8 @@ func (s *Store) scrubLeaves(out *Scrubbed, n int) error {
 	return nil
 }
 
-func (s *Store) scrubLog(at ScrubAt, last uint32, limit block.ByteCount) (Scrubbed, error) {
+// scrubLog scrubs one step of the log. If quiet is set, damaged blocks are not logged or counted.
+func (s *Store) scrubLog(at ScrubAt, last uint32, limit block.ByteCount, quiet bool) (Scrubbed, error) {
 	files := s.files.Load().all
 	i, _ := slices.BinarySearchFunc(files, at.File, func(f *logFile, seq uint32) int { return int(f.header.Seq) - int(seq) })
 	if i == len(files) || uint32(files[i].header.Seq) > last {
@@ -129,7 +130,7 @@ func (s *Store) scrubLog(at ScrubAt, last uint32, limit block.ByteCount) (Scrubb
 		return Scrubbed{}, block.Errorf(block.Closed, "log file %s is gone", f.name)
 	}
 	defer func() { _ = f.unpin() }() // at most closes a read-only file
-	t := scrub{s: s, f: f, at: format.PageNo(from), end: format.PageNo(f.end.Load())}
+	t := scrub{s: s, f: f, at: format.PageNo(from), end: format.PageNo(f.end.Load()), quiet: quiet}
 	if err := t.run(limit); err != nil {
 		return Scrubbed{}, err
 	}
@@ -148,6 +149,7 @@ type scrub struct {
 	f       *logFile
 	at, end format.PageNo
 	found   int
+	quiet   bool
 }
 
 // run scrubs up to about limit bytes. It returns only transient errors.
@@ -192,10 +194,11 @@ func (t *scrub) skipBrokenBatch(rd *frameReader) error {
 		next = t.end
 	}
 	d.Length = (next - t.at).Bytes()
+	t.s.suspects.add(t.f.header.Seq)
 	if t.s.noteBrokenHeader(t.f, t.at) {
 		t.s.reportDamage(d)
-		t.s.cleaner.wake.notify()
 	}
+	t.s.cleaner.wake.notify()
 	t.found++
 	t.at = next
 	return nil
@@ -248,7 +251,11 @@ func (t *scrub) checkIfLive(fr *format.Frame, page format.PageNo) error {
 		if g == nil {
 			return nil
 		}
-		if now, err := g.newestVersion(b); err != nil || now.At != at {
+		now, err := g.newestVersion(b)
+		if isLeafError(err) { // the block may be live
+			t.s.suspects.add(at.File)
+		}
+		if err != nil || now.At != at {
 			return onlyTransient(err)
 		}
 		return t.recheck(g, at, b, r.Sums[page-r.At])
@@ -259,6 +266,14 @@ func (t *scrub) checkIfLive(fr *format.Frame, page format.PageNo) error {
 func (t *scrub) recheck(g *Segment, at format.Location, b block.Index, want block.Sum) error {
 	buf := slab.Get(block.Size)
 	defer buf.Release()
+	if t.quiet {
+		got, err := t.f.reread(buf.Bytes(), format.PageNo(at.Page))
+		if !isTransient(err) && (err != nil || got != want) {
+			g.noteBad(b, at)
+			t.found++
+		}
+		return onlyTransient(err)
+	}
 	err := g.recheckBlock(t.f, at, b, want, buf.Bytes())
 	if errors.Is(err, block.Corrupt) {
 		t.found++
@@ -270,7 +285,7 @@ func (t *scrub) recheck(g *Segment, at format.Location, b block.Index, want bloc
 func (s *Store) noteBrokenHeader(f *logFile, at format.PageNo) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if slices.Contains(f.mu.broken, at) || len(f.mu.broken) >= maxBad {
+	if slices.Contains(f.mu.broken, at) || len(f.mu.broken) >= s.cfg.DamageLimit {
 		return false
 	}
 	f.mu.broken = append(f.mu.broken, at)

@@ -47,11 +47,15 @@ type Segment struct {
 		lastWasStatus bool
 		// applied is the log position up to which records have been applied to this state.
 		applied ckpt.Place
-		// bad maps the blocks that were found damaged to their location at that time, for up to
-		// maxBad blocks. The index may have changed since; see Bad.
-		bad map[block.Index]format.Location
-		// gone is the set of lost log files, kept as long as they hold blocks of the segment.
-		gone map[format.FileSeq]bool
+		// bad maps the blocks that were last found damaged to their location at that time, and badOrder
+		// lists them, oldest first. The index may have changed since; see Bad.
+		bad      map[block.Index]format.Location
+		badOrder []block.Index
+		// gone is the set of lost log files, kept as long as they hold blocks of the segment. moreLost
+		// is set if bad may lack some of those blocks. The search for them resumes at nextLost.
+		gone     map[format.FileSeq]bool
+		moreLost bool
+		nextLost block.Index
 		// used has a bit for each leaf that was read since the pager last passed it. Readers set them
 		// under the shared lock.
 		used []atomic.Uint64

@@ -32,6 +32,7 @@ type Store struct {
 	files      atomic.Pointer[fileTable]
 	liveCounts liveCounts
 	spans      spanTable
+	suspects   suspectSet
 	level      atomic.Uint32 // the SpaceLevel that was last computed
 	// placeUpTo is how full the store may be, in percent, and still take new segments; 0 if unset.
 	placeUpTo    atomic.Uint32
@@ -110,7 +111,7 @@ func (s *Store) fail(err error) {
 func (s *Store) reportDamage(d Damage) {
 	s.stats.damages.Add(1)
 	s.mu.Lock()
-	if len(s.mu.damage) < MaxDamages {
+	if len(s.mu.damage) < s.cfg.DamageLimit {
 		s.mu.damage = append(s.mu.damage, d)
 	}
 	s.mu.Unlock()
@@ -118,7 +119,7 @@ func (s *Store) reportDamage(d Damage) {
 	s.cfg.Observer.Corrupt(d)
 }
 
-// Damage returns the damage found since Open, oldest first, up to MaxDamages entries.
+// Damage returns the damage found since Open, oldest first, up to Config.DamageLimit entries.
 func (s *Store) Damage() []Damage {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -93,12 +93,9 @@ func (d Damage) err() error {
 	return block.Wrap(block.Corrupt, d, "the log is damaged; read another copy")
 }
 
-// MaxDamages limits the list of damage that a store keeps. Any more is only counted.
+// MaxDamages is the default of Config.DamageLimit. A segment's list of damaged blocks then holds
+// 4 MiB of repairs.
 const MaxDamages = 1024
-
-// maxBad limits the number of damaged blocks that a segment remembers. Any more are found again
-// after these have been repaired.
-const maxBad = 1024
 
 // BadBlock is a block whose newest local version was found damaged, and is not yet rewritten.
 type BadBlock struct {
@@ -111,19 +108,23 @@ type BadBlock struct {
 	Unindexed bool
 }
 
-// Bad returns the blocks that need repair, in ascending order. It omits blocks that have been
-// overwritten, trimmed or repaired since they were found.
+// Bad returns up to Config.DamageLimit blocks that need repair, in ascending order. It omits blocks
+// that have been overwritten, trimmed or repaired since they were found. If lost log files hold more,
+// successive calls return them in turn. Store.Rescan finds any others again.
 func (g *Segment) Bad() []BadBlock {
 	bad := g.stillBad()
-	if len(bad) == 0 {
-		g.noteLost() // missing files may hold more than maxBad blocks
+	g.mu.RLock()
+	search := g.mu.gone != nil && (len(bad) == 0 || g.mu.moreLost)
+	g.mu.RUnlock()
+	if search {
+		g.noteLost()
 		bad = g.stillBad()
 	}
 	return bad
 }
 
-// CountBad is like len(Bad()), but never reads the disk. So it may count an overwritten block whose
-// leaf is evicted, until the next call to Bad.
+// CountBad counts the blocks that Bad returns, or has yet to find in lost log files. It never reads
+// the disk, so it may count an overwritten block, until the next call to Bad.
 func (g *Segment) CountBad() (n int) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -133,12 +134,14 @@ func (g *Segment) CountBad() (n int) {
 			n++
 		}
 	}
-	if n == 0 { // missing files may hold blocks that Bad has yet to find
-		for f := range g.mu.gone {
-			n += x.Settled.Files().In(uint32(f))
-		}
+	if !g.mu.moreLost {
+		return n
 	}
-	return min(n, maxBad)
+	lost := 0
+	for f := range g.mu.gone {
+		lost += x.Settled.Files().In(uint32(f))
+	}
+	return max(n, lost, 1)
 }
 
 // stillBad returns the blocks in g.mu.bad that are still damaged, and forgets the others. It omits
@@ -147,6 +150,9 @@ func (g *Segment) stillBad() (bad []BadBlock) {
 	g.mu.RLock()
 	noted := maps.Clone(g.mu.bad)
 	g.mu.RUnlock()
+	if len(noted) == 0 {
+		return nil
+	}
 	x := &g.mu.index
 	for _, b := range slices.Sorted(maps.Keys(noted)) {
 		loc, listed := noted[b], len(bad)
@@ -156,38 +162,64 @@ func (g *Segment) stillBad() (bad []BadBlock) {
 			}
 			return nil
 		})
-		if err == nil && len(bad) == listed {
-			g.mu.Lock()
-			if g.mu.bad[b] == loc {
-				delete(g.mu.bad, b)
-			}
-			g.mu.Unlock()
+		if err != nil || len(bad) > listed {
+			delete(noted, b)
 		}
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.mu.badOrder = slices.DeleteFunc(g.mu.badOrder, func(b block.Index) bool {
+		loc, replaced := noted[b]
+		if replaced = replaced && g.mu.bad[b] == loc; replaced {
+			delete(g.mu.bad, b)
+		}
+		return replaced
+	})
 	return bad
 }
 
-// noteBadLocked remembers a damaged block, unless there are maxBad already.
+// noteBadLocked lists a damaged block, and makes its file suspect. A full list drops its oldest
+// entry, so that blocks that no peer can supply do not keep the others out.
 func (g *Segment) noteBadLocked(b block.Index, loc format.Location) {
-	if len(g.mu.bad) >= maxBad {
-		return
+	m := &g.mu
+	if m.index.MayBeNewest(b, loc) {
+		g.store.suspects.add(loc.File)
 	}
-	if g.mu.bad == nil {
-		g.mu.bad = make(map[block.Index]format.Location)
+	if m.bad == nil {
+		m.bad = make(map[block.Index]format.Location)
 	}
-	g.mu.bad[b] = loc
+	if _, listed := m.bad[b]; !listed {
+		m.badOrder = append(m.badOrder, b)
+	}
+	m.bad[b] = loc
+	if len(m.badOrder) > g.store.cfg.DamageLimit {
+		oldest := m.badOrder[0]
+		m.moreLost = m.moreLost || m.gone[m.bad[oldest].File]
+		delete(m.bad, oldest)
+		m.badOrder = m.badOrder[1:]
+	}
+}
+
+// noteBad is like noteBadLocked, and reports whether the block was already listed.
+func (g *Segment) noteBad(b block.Index, loc format.Location) (known bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	known = g.mu.bad[b] == loc
+	g.noteBadLocked(b, loc)
+	return known
+}
+
+// isBad reports whether block b is listed as damaged at loc.
+func (g *Segment) isBad(b block.Index, loc format.Location) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return g.mu.bad[b] == loc
 }
 
 // noteDamage records damage that a read has found at loc, and returns it as an error. Damage that
 // is found repeatedly is counted once.
 func (g *Segment) noteDamage(d Damage, loc format.Location) error {
-	g.mu.Lock()
-	known := g.mu.bad[d.Block] == loc
-	if !known {
-		g.noteBadLocked(d.Block, loc)
-	}
-	g.mu.Unlock()
-	if !known {
+	if !g.noteBad(d.Block, loc) {
 		g.store.reportDamage(d)
 	}
 	return d.err()
@@ -229,48 +261,65 @@ func (o opener) noteLost(gone map[format.FileSeq]bool) {
 	}
 }
 
-// noteLost marks up to maxBad of the segment's blocks in missing log files as damaged. Once none of
-// its blocks is left in them, it stops tracking those files, since no new record can point there.
+// noteLost lists the next Config.DamageLimit of the segment's blocks in missing log files as damaged.
+// Once none of its blocks is left in them, it stops tracking those files, since no new record can
+// point there.
 func (g *Segment) noteLost() {
+	g.mu.RLock()
+	gone, from := g.mu.gone, g.mu.nextLost
+	g.mu.RUnlock()
+	found, all := g.findLost(gone, from)
+	if len(found) == 0 && from > 0 {
+		from = 0
+		found, all = g.findLost(gone, from)
+	}
+	blocks := slices.Sorted(maps.Keys(found))
+	limit := g.store.cfg.DamageLimit
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	// If a leaf was lost meanwhile, gone has grown, and the search has missed its blocks.
+	g.mu.moreLost, g.mu.nextLost = !all || from > 0 || len(g.mu.gone) != len(gone), 0
+	if len(blocks) > limit {
+		g.mu.moreLost, g.mu.nextLost, blocks = true, blocks[limit], blocks[:limit]
+	}
+	for _, b := range blocks {
+		g.noteBadLocked(b, found[b])
+	}
+	if len(found) == 0 && !g.mu.moreLost && !g.hasSettledInLocked(gone) {
+		g.mu.gone = nil
+	}
+}
+
+// findLost returns the segment's blocks in the given files, from block from on. It may stop when it
+// has more than Config.DamageLimit. all is false if a leaf could not be read.
+func (g *Segment) findLost(gone map[format.FileSeq]bool, from block.Index) (found map[block.Index]format.Location, all bool) {
 	x := &g.mu.index
-	var gone map[format.FileSeq]bool
-	found := make(map[block.Index]format.Location)
+	found = make(map[block.Index]format.Location)
 	note := func(b block.Index, l format.Location) {
-		if l.HasData() && gone[l.File] && len(found) < maxBad && x.MayBeNewest(b, l) {
+		if b >= from && l.HasData() && gone[l.File] && x.MayBeNewest(b, l) {
 			found[b] = l
 		}
 	}
-	settled := func() bool {
-		for f := range gone {
-			if x.HasSettledIn(f) {
-				return true
-			}
-		}
-		return false
-	}
 	g.mu.RLock()
-	if gone = g.mu.gone; gone == nil {
-		g.mu.RUnlock()
-		return
-	}
 	for _, e := range x.Chain.Path() {
 		for i := range e.Value.Data() {
 			note(e.Value.Block+block.Index(i), e.Value.Place(i))
 		}
 	}
 	g.mu.RUnlock()
-	// If a leaf cannot be read, the next call tries again.
-	_ = g.eachSettled(func() bool { return len(found) < maxBad && settled() }, func(b block.Index, p blockmap.Location, _ block.Sum) {
-		note(b, format.Unpacked(p))
-	})
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for b, l := range found {
-		g.noteBadLocked(b, l)
+	enough := len(found) + g.store.cfg.DamageLimit
+	err := g.eachSettled(from, func() bool { return len(found) <= enough && g.hasSettledInLocked(gone) },
+		func(b block.Index, p blockmap.Location, _ block.Sum) { note(b, format.Unpacked(p)) })
+	return found, err == nil
+}
+
+func (g *Segment) hasSettledInLocked(files map[format.FileSeq]bool) bool {
+	for f := range files {
+		if g.mu.index.HasSettledIn(f) {
+			return true
+		}
 	}
-	if gone = g.mu.gone; len(found) == 0 && !settled() {
-		g.mu.gone = nil
-	}
+	return false
 }
 
 // removeLost deletes the log files from before the checkpoint that have neither a readable header

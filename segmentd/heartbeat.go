@@ -193,10 +193,7 @@ func (s *Server) Report() Report {
 	r.Comparing = s.segments.comparing()
 	for _, h := range s.segments.all() {
 		st := h.log.State()
-		bad := st.UnreadableBlocks
-		if st.BadBlocks > 0 {
-			bad += h.log.CountBad()
-		}
+		bad := st.UnreadableBlocks + h.log.CountBad()
 		h.mu.Lock()
 		damaged, doubted := h.mu.core.Damaged(), h.mu.core.Meta().Doubtful
 		h.mu.Unlock()
@@ -222,6 +219,9 @@ func (s *Server) Report() Report {
 			continue
 		}
 		r.Segments = append(r.Segments, SegmentReport{SegmentRef: h.ref(), State: state, BadBlocks: bad, Pull: h.progress.Load().report(s.clock.Now())})
+	}
+	if s.disk.store != nil { // each suspect file may have damage that is not counted above (S4)
+		r.Unmended = max(r.Unmended, len(s.disk.store.Suspects()))
 	}
 	r.Dropped, r.Whole = s.segments.unreported(), s.descriptors.markedComplete()
 	return r

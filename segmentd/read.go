@@ -48,14 +48,10 @@ func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	o := newReadOp(c, h.Tag, rep, m.Count)
 	o.bare = m.Bare
 	c.s.counters.Reads.Add(1)
-	if m.Mending {
-		o.reply(readVersion(rep.log, &m, &o.res))
-		return nil
-	}
 	if m.Home {
 		rep.log.KeepWarm()
 	}
-	done, err := rep.log.TryReadAt(m.At, m.Block, m.Count, &o.res)
+	done, err := tryRead(rep.log, &m, &o.res)
 	switch {
 	case done || err != nil:
 		o.reply(err)
@@ -73,12 +69,15 @@ func (c *conn) handleRead(h wire.Header, meta []byte) error {
 	return nil
 }
 
-// readVersion reads one block for a peer that is repairing it, in the version that m names (L8).
-func readVersion(log *logstore.Segment, m *wire.Read, dst *logstore.ReadResult) error {
-	if m.Count != 1 {
-		return block.Errorf(block.Invalid, "a repair reads one block at a time, not %d", m.Count)
+// tryRead starts the read that m asks for. A peer that is repairing a block names its version (L8).
+func tryRead(log *logstore.Segment, m *wire.Read, dst *logstore.ReadResult) (done bool, err error) {
+	switch {
+	case !m.Mending:
+		return log.TryReadAt(m.At, m.Block, m.Count, dst)
+	case m.Count != 1:
+		return false, block.Errorf(block.Invalid, "a repair reads one block at a time, not %d", m.Count)
 	}
-	return log.ReadVersion(m.Block, logstore.VersionSpan{Since: m.Since, At: m.At}, dst)
+	return log.TryReadVersion(m.Block, logstore.VersionSpan{Since: m.Since, At: m.At}, dst)
 }
 
 // handleMap reports which blocks are allocated, without reading them. If it must read the index from

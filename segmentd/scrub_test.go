@@ -71,7 +71,8 @@ func TestS1ScrubFindsDamageAndPeersRepairIt(t *testing.T) {
 	}
 	d.reg.set(func() { d.reg.peers = append(d.reg.peers, right) })
 	d.pass("the block is repaired", repairRetry, func() bool { return d.Report().Mended == 1 }) // counted after the repair is done
-	if r := d.Report(); r.Unmended != 0 || r.Damages != 1 || len(r.Segments) != 0 {
+	d.pass("a rescan finds the file clean", time.Second, func() bool { return d.Report().Unmended == 0 })
+	if r := d.Report(); r.Damages != 1 || len(r.Segments) != 0 {
 		t.Errorf("report %+v", r)
 	}
 	c.readsBack(lsn(1, 3), 5, data('a', 2))

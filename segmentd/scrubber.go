@@ -1,7 +1,6 @@
 package segmentd
 
 import (
-	"context"
 	"encoding/json"
 	"log/slog"
 	"path"
@@ -11,10 +10,8 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
-	"github.com/sextantdisk/sextant/internal/sliceutil"
-	"github.com/sextantdisk/sextant/internal/wireclient"
+	"github.com/sextantdisk/sextant/internal/vfs"
 	"github.com/sextantdisk/sextant/logstore"
-	"github.com/sextantdisk/sextant/wire"
 )
 
 const (
@@ -26,24 +23,30 @@ const (
 	// day. requestedScrubRate is the rate of a pass that an operator requested.
 	minScrubRate       = 1 * block.MiB
 	requestedScrubRate = 64 * block.MiB
+	// hastyPause is the delay between the steps of such a pass, and of a rescan.
+	hastyPause = time.Second / time.Duration(requestedScrubRate/scrubStep)
 	// The scrubber yields to a busy disk for busyDiskDelay, up to maxBusyDiskDelays times per read.
 	busyDiskDelay     = 20 * time.Millisecond
 	maxBusyDiskDelays = 25
-	// scrubPoll is the interval between checks whether a pass is due. repairRetry is the interval
-	// between retries of failed repairs.
-	scrubPoll   = time.Second
-	repairRetry = 10 * time.Second
+	// scrubPoll is the interval between checks whether a pass is due.
+	scrubPoll = time.Second
 	// scrubSaveEvery is how often the progress is saved.
 	scrubSaveEvery = time.Minute
 )
 
-// scrubFile stores the progress, so that a pass resumes after a restart.
+// scrubFile stores a scrubRecord, so that a pass resumes after a restart, and no damage is forgotten.
 const scrubFile = "scrub.json"
 
 // scrubFormat is the version of scrubFile.
 //
-//	1  initial version
+//	1  initial version; v0.4.0 added suspect_files, which v0.3.0 ignores
 const scrubFormat = 1
+
+// scrubRecord is the content of scrubFile.
+type scrubRecord struct {
+	ScrubState
+	Suspects []uint32 `json:"suspect_files,omitempty"` // see logstore.Store.Suspects
+}
 
 // ScrubState is the scrubber's progress. It is stored as JSON in scrub.json. The file may be up to
 // a minute old, or missing, in which case some data is read twice.
@@ -87,28 +90,33 @@ func (s *ScrubState) recordStep(now time.Time, r logstore.Scrubbed) {
 // time of the pass, but keeps the rate at or above minScrubRate.
 func (s *ScrubState) pause(now time.Time, left block.ByteCount, every time.Duration) time.Duration {
 	if s.Hasty {
-		return time.Second / time.Duration(requestedScrubRate/scrubStep)
+		return hastyPause
 	}
 	rest := s.Began.Add(every).Sub(now)
 	steps := time.Duration(left/scrubStep + 1)
 	return max(time.Millisecond, min(rest/steps, time.Duration(scrubStep/minScrubRate)*time.Second))
 }
 
-// scrubber periodically reads all data on the disk. It repairs the damage that it finds, and the
-// damage that reads have found. Its state can be queried while it runs.
+// scrubber periodically reads all data on the disk, and saves the set of log files in which it, or
+// any other reader, has found damage. Its state can be queried while it runs.
 type scrubber struct {
 	s           *Server
-	every       time.Duration // 0 means repair only
+	every       time.Duration // 0 means only on request
 	requested   chan struct{} // requests a pass immediately
 	damageFound chan struct{} // damage was found
+	damageSaved chan struct{} // passes damageFound on to the repairer
 
 	lastSave   time.Time
-	lastRepair time.Time
-	rounds     int // repair rounds so far
+	suspects   []uint32 // the suspect files in scrubFile
+	saveFailed bool
 	mu         struct {
 		sync.Mutex
 		state ScrubState
 	}
+}
+
+func newScrubber(s *Server, every time.Duration) *scrubber {
+	return &scrubber{s: s, every: every, requested: make(chan struct{}, 1), damageFound: make(chan struct{}, 1), damageSaved: make(chan struct{}, 1)}
 }
 
 // ScrubNow starts a pass over all data, or speeds up the pass that is running.
@@ -132,12 +140,11 @@ func (c *scrubber) progress() ScrubState {
 	return state
 }
 
-// run scrubs and repairs until the daemon stops.
+// run scrubs until the daemon stops.
 func (c *scrubber) run() {
 	if c.s.disk.store == nil {
 		return
 	}
-	c.load()
 	timer := c.s.clock.NewTimer(scrubPoll)
 	defer timer.Stop()
 	for {
@@ -148,10 +155,13 @@ func (c *scrubber) run() {
 		case <-c.requested:
 			c.begin(true)
 		case <-c.damageFound:
-			c.repair()
+			c.saveSuspects()
+			wake(c.damageSaved)
+			continue
 		case <-timer.C():
 			c.begin(false)
 			c.step()
+			c.saveSuspects()
 		}
 		timer.Reset(c.pause())
 	}
@@ -188,13 +198,10 @@ func scrubLevel(n block.ByteCount) slog.Level {
 // step scrubs the next piece of the log, preferably while the disk is idle.
 func (c *scrubber) step() {
 	now := c.s.clock.Now()
-	if now.Sub(c.lastRepair) >= repairRetry {
-		c.repair()
-	}
 	c.mu.Lock()
 	state := c.mu.state
 	c.mu.Unlock()
-	if !state.Running || c.s.Failed() != nil || !c.awaitIdleDisk() {
+	if !state.Running || c.s.Failed() != nil || !c.s.awaitIdleDisk() {
 		return
 	}
 	r, err := c.s.disk.store.Scrub(state.At, state.Last, scrubStep)
@@ -205,9 +212,6 @@ func (c *scrubber) step() {
 	c.mu.state.recordStep(c.s.clock.Now(), r)
 	state = c.mu.state
 	c.mu.Unlock()
-	if r.Found > 0 {
-		c.repair()
-	}
 	if r.Done {
 		c.s.log.Log(c.s.ctx, scrubLevel(state.Done), "scrub finished", "bytes", state.Done.String(), "found_ever", state.Found)
 	}
@@ -217,12 +221,12 @@ func (c *scrubber) step() {
 }
 
 // awaitIdleDisk waits a limited time for an idle disk. It returns false if the daemon is stopping.
-func (c *scrubber) awaitIdleDisk() bool {
+func (s *Server) awaitIdleDisk() bool {
 	for range maxBusyDiskDelays {
-		if c.s.disk.store.Stats().Queued == 0 && c.s.disk.store.Flushing() == 0 && !c.s.diskReads.busy() {
+		if s.disk.store.Stats().Queued == 0 && s.disk.store.Flushing() == 0 && !s.diskReads.busy() {
 			return true
 		}
-		if !clock.Sleep(c.s.ctx, c.s.clock, busyDiskDelay) {
+		if !clock.Sleep(s.ctx, s.clock, busyDiskDelay) {
 			return false
 		}
 	}
@@ -237,23 +241,34 @@ func (c *scrubber) pause() time.Duration {
 	return state.pause(c.s.clock.Now(), state.Left, c.every)
 }
 
-// load restores the progress that the previous run saved. Without it, the scrub starts over.
+// load restores what the previous run saved. Without it, the scrub starts over.
 func (c *scrubber) load() {
 	raw, err := readFile(c.s.cfg.FS, path.Join(c.s.cfg.Dir, scrubFile))
-	if err != nil {
+	if err != nil || c.s.disk.store == nil {
 		return
 	}
-	var state ScrubState
-	if json.Unmarshal(raw, &state) != nil || state.Format != scrubFormat {
+	var rec scrubRecord
+	if json.Unmarshal(raw, &rec) != nil || rec.Format != scrubFormat {
 		c.s.log.Warn("cannot read the scrub's progress, so it starts over", "file", scrubFile)
 		return
 	}
+	c.suspects = rec.Suspects
+	c.s.disk.store.AddSuspects(rec.Suspects)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.state = state
+	c.mu.state = rec.ScrubState
 }
 
-// save writes the progress to scrubFile. On a full or failed disk, the progress is not saved.
+// saveSuspects saves if the set of suspect files has changed (S4). After a failure, it tries once
+// in each scrubPoll.
+func (c *scrubber) saveSuspects() {
+	if !slices.Equal(c.suspects, c.s.disk.store.Suspects()) && (!c.saveFailed || c.s.clock.Now().Sub(c.lastSave) >= scrubPoll) {
+		c.save()
+	}
+}
+
+// save writes scrubFile, unless the disk is full or has failed. The progress and the suspect files
+// are saved together, so damage that the file does not list lies ahead of its position.
 func (c *scrubber) save() {
 	c.lastSave = c.s.clock.Now()
 	if c.s.Failed() != nil {
@@ -261,186 +276,33 @@ func (c *scrubber) save() {
 	}
 	c.mu.Lock()
 	c.mu.state.Format = scrubFormat
-	raw, err := json.MarshalIndent(&c.mu.state, "", "  ")
+	rec := scrubRecord{ScrubState: c.mu.state}
 	c.mu.Unlock()
-	name := path.Join(c.s.cfg.Dir, scrubFile)
-	if err == nil {
-		err = writeFile(c.s.cfg.FS, name+".new", append(raw, '\n'))
-	}
-	if err == nil {
-		err = c.s.cfg.FS.Rename(name+".new", name)
-	}
-	if err != nil {
+	rec.Suspects = c.s.disk.store.Suspects()
+	err := rec.write(c.s.cfg.FS, c.s.cfg.Dir)
+	switch {
+	case err == nil:
+		c.suspects = rec.Suspects
+	case len(rec.Suspects) > 0 && !c.saveFailed:
+		c.s.log.Warn("cannot save the list of damaged log files; if the daemon restarts before they are repaired, scrub this node", "err", err)
+	default:
 		c.s.log.Debug("cannot save the scrub's progress", "err", err)
 	}
+	c.saveFailed = err != nil
 }
 
-// repairBatch limits the blocks of one segment that are repaired in a round.
-const repairBatch = 64
-
-// repair repairs blocks that are known to be damaged, by fetching them from peers (rule S2). Gateways
-// repair the blocks that they read; this covers all the others.
-func (c *scrubber) repair() {
-	c.lastRepair = c.s.clock.Now()
-	c.rounds++
-	if c.s.Failed() != nil {
-		return
-	}
-	for _, h := range c.s.segments.all() {
-		if c.s.ctx.Err() != nil {
-			return
-		}
-		c.refillSegment(h)
-		if bad := slices.DeleteFunc(h.log.Bad(), unindexed); len(bad) > 0 {
-			c.repairSegment(h, repairBatchFor(bad, c.rounds))
-		}
-	}
-}
-
-func unindexed(b logstore.BadBlock) bool { return b.Unindexed }
-
-// refillSegment repairs the blocks whose index entries are lost, as long as that makes progress. They
-// are fetched a MiB at a time, so repairBatch does not apply.
-func (c *scrubber) refillSegment(h *replica) {
-	for last := []logstore.BadBlock(nil); c.s.ctx.Err() == nil; {
-		lost := sliceutil.Filter(h.log.Bad(), unindexed)
-		if len(lost) == 0 || slices.Equal(blocksOf(lost), blocksOf(last)) {
-			return
-		}
-		c.repairSegment(h, lost)
-		last = lost
-	}
-}
-
-func blocksOf(bad []logstore.BadBlock) []block.Index {
-	return sliceutil.Map(bad, func(b logstore.BadBlock) block.Index { return b.Block })
-}
-
-// repairBatchFor returns the damaged blocks to repair in the given attempt. Successive attempts
-// take different ones, so that blocks that no peer can supply do not hold up the rest.
-func repairBatchFor(bad []logstore.BadBlock, round int) []logstore.BadBlock {
-	if len(bad) <= repairBatch {
-		return bad
-	}
-	from := round % ((len(bad) + repairBatch - 1) / repairBatch) * repairBatch
-	return bad[from:min(from+repairBatch, len(bad))]
-}
-
-// repairSegment asks each peer in turn for the bad blocks, until all are repaired.
-func (c *scrubber) repairSegment(h *replica, bad []logstore.BadBlock) {
-	s := c.s
-	ref := h.ref()
-	ctx, cancel := context.WithTimeout(s.ctx, callTimeout)
-	defer cancel()
-	peers, err := s.cfg.Registry.Peers(ctx, ref.Volume, ref.PG)
+// write durably replaces the scrubFile in dir.
+func (r *scrubRecord) write(fsys vfs.FS, dir string) error {
+	raw, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
-		s.log.Warn("cannot repair damaged blocks yet: looking up the other copies failed", "segment", ref.Segment, "blocks", len(bad), "err", err)
-		return
+		return err
 	}
-	for _, p := range peers {
-		if p.Segment == ref.Segment || p.Address == "" || len(bad) == 0 {
-			continue
-		}
-		if bad, err = c.repairFrom(h, p, bad); err != nil {
-			s.log.Info("cannot repair damaged blocks from a peer", "segment", ref.Segment, "peer", p.Node, "left", len(bad), "err", err)
-		}
+	name := path.Join(dir, scrubFile)
+	if err := writeFile(fsys, name+".new", append(raw, '\n')); err != nil {
+		return err
 	}
-	if len(bad) > 0 {
-		s.log.Warn("cannot repair damaged blocks yet: no reachable copy has them intact", "segment", ref.Segment, "pg", ref.PG, "blocks",
-			len(bad), "first", bad[0].Block)
+	if err := fsys.Rename(name+".new", name); err != nil {
+		return err
 	}
-}
-
-// repairFrom repairs the blocks that one peer has intact, and returns the rest.
-func (c *scrubber) repairFrom(h *replica, from wireclient.Peer, bad []logstore.BadBlock) ([]logstore.BadBlock, error) {
-	s := c.s
-	p, err := s.dialPeer(from, h.identity())
-	if err != nil {
-		return bad, err
-	}
-	defer p.Close()
-	stands, err := p.Standing(p.Place())
-	if err != nil {
-		return bad, err
-	}
-	p.Quote(&stands[0])
-	left, bad := c.refillFrom(h, p, bad)
-	for i, b := range bad {
-		repair, err := h.log.BeginRepair(b.Block)
-		if block.KindOf(err) == block.NotFound { // trimmed meanwhile
-			continue
-		}
-		if err != nil {
-			return append(left, bad[i:]...), err
-		}
-		span := repair.Span()
-		payload, seal, err := p.Version(b.Block, span.Since, span.At)
-		if kind := block.KindOf(err); kind == block.NotFound || kind == block.Corrupt { // the peer may still have the next block
-			left = append(left, b)
-			continue
-		}
-		if err != nil {
-			return append(left, bad[i:]...), err
-		}
-		switch err := repair.Finish(payload, seal); block.KindOf(err) {
-		case block.NotFound: // overwritten or repaired meanwhile
-		case block.Mismatch:
-			left = append(left, b)
-		case block.Unknown:
-			s.counters.Mended.Add(1)
-			s.log.Info("repaired a damaged block from a peer", "segment", h.log.ID(), "block", b.Block, "peer", from.Node)
-		default:
-			return append(left, bad[i:]...), err
-		}
-	}
-	return left, nil
-}
-
-// refillFrom repairs the blocks whose index entries are lost. It is unknown which version of them
-// the segment had, so it fetches the peer's leaf as catch-up does. It returns those of the blocks
-// that are still lost, and all the other blocks.
-func (c *scrubber) refillFrom(h *replica, p *wireclient.Conn, bad []logstore.BadBlock) (left, others []logstore.BadBlock) {
-	refilled := map[block.Index]bool{} // by the first block of each part of a leaf that was tried
-	for _, b := range bad {
-		if !b.Unindexed {
-			others = append(others, b)
-			continue
-		}
-		first := b.Block - b.Block%block.Index(leafPart)
-		if _, tried := refilled[first]; !tried {
-			n, err := refillPart(h, p, first)
-			c.s.counters.Mended.Add(uint64(n))
-			refilled[first] = err == nil && n > 0
-			if err != nil {
-				c.s.log.Info("cannot fetch blocks whose index entries are lost from a peer", "segment", h.log.ID(), "block", first, "err", err)
-			} else {
-				c.s.log.Info("repaired blocks whose index entries were lost", "segment", h.log.ID(), "block", first, "blocks", n)
-			}
-		}
-		if !refilled[first] {
-			left = append(left, b)
-		}
-	}
-	return left, others
-}
-
-// refillPart repairs the lost blocks in one part of a leaf, and returns their number.
-func refillPart(h *replica, p *wireclient.Conn, first block.Index) (int, error) {
-	if err := p.Send((&wire.Take{Identity: p.Ident, Block: first, Count: leafPart}).Append(nil, 1)); err != nil {
-		return 0, err
-	}
-	runs, buf, err := receiveLeafPart(p, first)
-	defer releaseBuffer(buf)
-	if err != nil {
-		return 0, err
-	}
-	return h.log.Refill(runs)
-}
-
-// identity returns the segment's identity, with its current epochs.
-func (h *replica) identity() wire.Identity {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	m := h.mu.core.Meta()
-	return wire.Identity{Cluster: m.Cluster, Volume: m.Volume, Segment: h.log.ID(), PG: m.PG, Epoch: h.mu.core.Promised(), Member: m.Member}
+	return fsys.SyncDir(dir)
 }

@@ -101,18 +101,20 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	s.epochRecovery.s, s.epochRecovery.wakeup = s, make(chan struct{}, 1)
 	s.descriptors.s = s
 	s.chains.init(s)
-	s.scrubber = &scrubber{s: s, every: cfg.ScrubEvery, requested: make(chan struct{}, 1), damageFound: make(chan struct{}, 1)}
+	s.scrubber = newScrubber(s, cfg.ScrubEvery)
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	if err := s.open(ctx); err != nil {
 		s.Close()
 		return nil, err
 	}
 	s.started = true
+	s.scrubber.load() // the first heartbeat must report the suspect files
 	s.tasks.Go(s.accept)
 	s.tasks.Go(s.reporter.run)
 	s.tasks.Go(s.epochRecovery.run)
 	s.tasks.Go(s.watch)
 	s.tasks.Go(s.scrubber.run)
+	s.tasks.Go((&repairer{s: s}).run)
 	s.tasks.Go((&gossiper{s: s, caches: map[block.SegmentID]*peerCache{}}).run)
 	s.tasks.Go(s.descriptors.run)
 	wake(s.disk.checkNow)

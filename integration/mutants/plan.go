@@ -93,6 +93,7 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.PagedLeafUnchecked:        "./logstore -run ^TestDamagedLeaf",
 	mutant.RebuiltLeafUnchecked:      "./logstore -run ^TestDamagedLeaf",
 	mutant.RefillFromOlderPeer:       "./logstore -run ^TestDamagedLeaf",
+	mutant.RescanClearsDamage:        "./logstore -run ^TestS4",
 	mutant.RepairWithWrongVersion:    "./logstore -run ^TestS2",
 	mutant.RepairByChecksumOnly:      "./logstore -run ^TestL8",
 	mutant.AssumeLSNOnChain:          "./logstore -run ^TestL8",

@@ -28,6 +28,7 @@ const (
 	PagedLeafUnchecked     Mutant = "paged-leaf-unchecked"     // a leaf is paged in without verifying its checksum
 	RebuiltLeafUnchecked   Mutant = "rebuilt-leaf-unchecked"   // a leaf rebuilt from the log is not compared with the counts of blocks
 	RefillFromOlderPeer    Mutant = "refill-from-older-peer"   // lost blocks are refilled from a peer that has not settled their last change
+	RescanClearsDamage     Mutant = "rescan-clears-damage"     // a rescan clears a suspect log file although it has found damage (S4)
 )
 
 // Mutants of the replication protocol, which the simulator detects.
@@ -308,6 +309,7 @@ func OfLogStore() []Mutant {
 		NoSync, OverlappingBatches, ChecksumOmitsOffset, AppendAfterTear, BlindRelocation, StaleFrame, TornByOneChecksum, NewestFileUnnamed,
 		FreeBeforeCheckpoint, InconsistentCheckpoint, CorruptLeafAccepted, CorruptFooterAccepted, NoSyncAtStartup,
 		EvictBeforeCheckpoint, CheckpointDropsJournal, JournalCountedTwice, PagedLeafUnchecked, RebuiltLeafUnchecked, RefillFromOlderPeer,
+		RescanClearsDamage,
 	}
 }
 

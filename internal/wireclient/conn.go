@@ -267,27 +267,81 @@ func (p *Conn) Stands(n int) ([]wire.Stand, error) {
 // the peer replies with, NotFound (the peer does not have that version), Version (the peer is too
 // old to identify versions), Corrupt, Invalid.
 func (p *Conn) Version(b block.Index, since, at block.LSN) (payload []byte, seal block.CipherMeta, err error) {
-	if p.level < wire.VersionsLevel {
-		return nil, seal, block.Errorf(block.Version, "the peer runs an older release, which may return another version of the block: upgrade it")
+	got, err := p.Versions([]BlockVersion{{Block: b, Since: since, At: at}})
+	if err != nil {
+		return nil, seal, err
 	}
-	return p.read(wire.Read{Identity: p.Ident, Since: since, At: at, Block: b, Count: 1, Mending: true})
+	return got[0].Payload, got[0].Seal, got[0].Err
+}
+
+// MaxVersions is the most blocks that one call to Versions may ask for. Their requests fit in the
+// socket buffers, so sending them does not wait for a peer that waits to send its replies.
+const MaxVersions = 256
+
+// BlockVersion names the contents that a block had throughout the LSN range [Since, At].
+type BlockVersion struct {
+	Block     block.Index
+	Since, At block.LSN
+}
+
+// Fetched is the result of reading one BlockVersion; see Conn.Version.
+type Fetched struct {
+	Payload []byte
+	Seal    block.CipherMeta
+	Err     error
+}
+
+// Versions is like Version for several blocks, in one round trip. It returns an error only if the
+// connection cannot be used any more. Error kinds: Version, Unavailable, Invalid.
+func (p *Conn) Versions(want []BlockVersion) ([]Fetched, error) {
+	if p.level < wire.VersionsLevel {
+		return nil, block.Errorf(block.Version, "the peer runs an older release, which may return another version of the block: upgrade it")
+	}
+	return p.fetch(want)
 }
 
 // Block reads one block as of an LSN. Error kinds: any from Conn.Version.
 //
 // Deprecated: an older peer answers with any version of the block. Use Conn.Version.
 func (p *Conn) Block(at block.LSN, b block.Index) (payload []byte, seal block.CipherMeta, err error) {
-	return p.read(wire.Read{Identity: p.Ident, At: at, Block: b, Count: 1, Mending: true})
-}
-
-func (p *Conn) read(m wire.Read) (payload []byte, seal block.CipherMeta, err error) {
-	if err := p.Send(m.Append(nil, wire.TypeRead, 1)); err != nil {
-		return nil, seal, err
-	}
-	h, meta, buf, err := p.Receive(wire.TypeData)
+	got, err := p.fetch([]BlockVersion{{Block: b, At: at}})
 	if err != nil {
 		return nil, seal, err
 	}
+	return got[0].Payload, got[0].Seal, got[0].Err
+}
+
+// fetch sends all requests at once. The replies to reads may come in any order.
+func (p *Conn) fetch(want []BlockVersion) ([]Fetched, error) {
+	var frames []byte
+	for i, v := range want {
+		m := wire.Read{Identity: p.Ident, Since: v.Since, At: v.At, Block: v.Block, Count: 1, Mending: true}
+		frames = m.Append(frames, wire.TypeRead, wire.Tag(i+1))
+	}
+	if err := p.Send(frames); err != nil {
+		return nil, err
+	}
+	got := make([]Fetched, len(want))
+	for range want {
+		h, meta, buf, err := p.Receive(wire.TypeData)
+		if err != nil && (h.Type != wire.TypeRefuse || h.Tag == 0) {
+			return nil, err
+		}
+		f := Fetched{Err: err}
+		if err == nil {
+			f.Payload, f.Seal, f.Err = decodeBlock(h, meta, buf)
+		}
+		i := uint64(h.Tag) - 1
+		if i >= uint64(len(got)) || got[i].Payload != nil || got[i].Err != nil {
+			return nil, block.Errorf(block.Invalid, "received a reply with tag %d, which no request is waiting for", h.Tag)
+		}
+		got[i] = f
+	}
+	return got, nil
+}
+
+// decodeBlock decodes and verifies the reply to a read of one block, and releases buf.
+func decodeBlock(h wire.Header, meta []byte, buf *slab.Buffer) (payload []byte, seal block.CipherMeta, err error) {
 	if buf != nil {
 		payload = bytes.Clone(buf.Bytes())
 		buf.Release()
@@ -298,7 +352,7 @@ func (p *Conn) read(m wire.Read) (payload []byte, seal block.CipherMeta, err err
 	}
 	switch {
 	case len(payload) == 0:
-		return nil, seal, block.Errorf(block.NotFound, "the peer has no data for block %d", m.Block)
+		return nil, seal, block.Errorf(block.NotFound, "the peer has no data for the block")
 	case len(payload) != block.Size || len(d.Sums) != 1:
 		return nil, seal, block.Errorf(block.Invalid, "requested one block, received %d bytes", len(payload))
 	case len(d.Seals) == 1:

@@ -1,9 +1,12 @@
 package wireclient
 
 import (
+	"bytes"
+	"net"
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/wire"
 )
 
@@ -16,5 +19,41 @@ func TestL8OlderPeerIsNotAsked(t *testing.T) {
 	}
 	if _, err := p.digests(wire.Digest{Deep: true}); block.KindOf(err) != block.Version {
 		t.Errorf("deep digest: %v", err)
+	}
+}
+
+// The peer replies only when it has all requests, and in reverse order. It refuses one block.
+func TestVersionsTakesOneRoundTrip(t *testing.T) {
+	near, far := net.Pipe()
+	p := NewConn(t.Context(), near, wire.NewReader(near), wire.Identity{}, clock.Real())
+	p.level = wire.VersionsLevel
+	defer p.Close()
+	contents := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, block.Size) }
+	go func() {
+		defer far.Close()
+		var replies []byte
+		r := wire.NewReader(far)
+		for i := range MaxVersions {
+			h, _, err := r.Next()
+			if err != nil {
+				return
+			}
+			d := wire.Data{Runs: []wire.Run{{Count: 1, Kind: wire.RunData}}, Sums: []block.Sum{block.Checksum(contents(i))}}
+			reply := append(d.Append(nil, wire.TypeData, h.Tag), contents(i)...)
+			if i == 7 {
+				reply = (&wire.Refuse{Kind: block.Corrupt}).Append(nil, h.Tag)
+			}
+			replies = append(reply, replies...)
+		}
+		_, _ = far.Write(replies)
+	}()
+	got, err := p.Versions(make([]BlockVersion, MaxVersions))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, f := range got {
+		if i == 7 && block.KindOf(f.Err) != block.Corrupt || i != 7 && (f.Err != nil || !bytes.Equal(f.Payload, contents(i))) {
+			t.Errorf("block %d: wrong reply, with error %v", i, f.Err)
+		}
 	}
 }
