@@ -152,7 +152,9 @@ func TestS4UnrepairableBlocksStayReported(t *testing.T) {
 // withLostFile restarts a daemon without its first log file, and returns how many blocks that held.
 func withLostFile(t *testing.T, limit int, recs []wire.Record) (d *daemon, lost int) {
 	t.Helper()
-	d = holding(t, func(c *logstore.Config) { c.FileSize, c.CheckpointEvery, c.DamageLimit = 4*block.MiB, 5*block.MiB, limit }, recs)
+	d = holding(t, func(c *logstore.Config) {
+		c.FileSize, c.CheckpointEvery, c.DamageLimit = 4*block.MiB, 5*block.MiB, limit
+	}, recs)
 	testutil.Must(t, d.segments.all()[0].log.SetFloor(recs[10].LSN)) // some are settled, and some not
 	d.pass("a checkpoint covers the file", time.Second/10, func() bool { return d.LogStats().Checkpoints > 0 })
 	_, peer := peerWith(t, recs...)
