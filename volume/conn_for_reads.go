@@ -69,6 +69,9 @@ type readConn struct {
 	// lastProgress is when the daemon last replied, or was sent a request while it had none
 	// outstanding. It is a reading of Pool.watchTime, which excludes pauses of the gateway.
 	lastProgress atomic.Int64
+	// midReply is 1 + the watchTime since which the connection has been waiting for the rest of a
+	// reply, or 0 if it is not.
+	midReply atomic.Int64
 
 	mu struct {
 		sync.Mutex
@@ -159,6 +162,7 @@ func (c *readConn) run() {
 		d := newDeadline(tlsconn.Socket(nc).(*net.TCPConn), c.l.pool.now())
 		c.deadline.Store(d)
 		c.out.Store(w)
+		r.From(&replyReader{conn: nc, frames: r, c: c})
 		err = d.cause(c.readReplies(r))
 		c.out.Store(nil)
 		c.deadline.Store(nil)
@@ -167,6 +171,30 @@ func (c *readConn) run() {
 		return true, err
 	})
 	c.failAll(block.Closed)
+}
+
+// replyReader times the reads from a connection that wait for the rest of a reply.
+type replyReader struct {
+	conn   net.Conn
+	frames *wire.Reader
+	c      *readConn
+}
+
+func (r *replyReader) Read(p []byte) (int, error) {
+	if r.frames.Within() {
+		r.c.midReply.Store(1 + r.c.l.pool.watchTime.Load())
+		defer r.c.midReply.Store(0)
+	}
+	return r.conn.Read(p)
+}
+
+// abandonIfStalled shuts the connection down if a reply has stopped halfway for rehedgeDelay (R15).
+// That read cannot be hedged, because the reply is being received into its buffer.
+func (c *readConn) abandonIfStalled() {
+	d := c.deadline.Load() // first, so that a later connection is not blamed
+	if since := c.midReply.Load(); d != nil && since != 0 && time.Duration(c.l.pool.watchTime.Load()-since) >= rehedgeDelay {
+		d.abandon(block.Errorf(block.Unavailable, "a reply has stopped halfway for %v", rehedgeDelay))
+	}
 }
 
 func (c *readConn) failAll(err error) {
@@ -283,6 +311,7 @@ func (p *Pool) hedge() {
 		p.watchTime.Add(int64(min(now-looked, maxWatchStep)))
 		looked = now
 		for _, l := range p.all() {
+			l.reads.abandonIfStalled()
 			late = l.reads.appendOverdue(late[:0])
 			var b outbox
 			for _, to := range late {
@@ -305,7 +334,7 @@ func (p *Pool) hedge() {
 }
 
 func (p *Pool) reading() bool {
-	return slices.ContainsFunc(p.all(), func(l *link) bool { return l.reads.inFlight.Load() > 0 })
+	return slices.ContainsFunc(p.all(), func(l *link) bool { return l.reads.inFlight.Load() > 0 || l.reads.midReply.Load() != 0 })
 }
 
 // appendOverdue appends to out the requests that have waited longer than the p95 latency.
