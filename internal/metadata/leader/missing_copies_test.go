@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
 // missingCase is a detached volume with two groups on six nodes.
 type missingCase struct {
 	t       *testing.T
+	clk     *clock.Fake
 	n       *member
 	c       *metadata.Client
 	v       metadata.Volume
@@ -20,8 +22,8 @@ type missingCase struct {
 }
 
 func newMissingCase(t *testing.T) *missingCase {
-	_, n, c := startOnFakeClock(t)
-	m := &missingCase{t: t, n: n, c: c, daemons: sixDaemons(t, c)}
+	clk, n, c := startOnFakeClock(t)
+	m := &missingCase{t: t, clk: clk, n: n, c: c, daemons: sixDaemons(t, c)}
 	m.v = create(t, c, "v", 2*block.MiB)
 	open(t, c, "v", "g1")
 	for i := range block.PGIndex(2) {

@@ -3,10 +3,12 @@ package leader
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/repair"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/state"
@@ -25,6 +27,8 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 	nodes := ld.Nodes(false) // first, so that absent sees a node that registers meanwhile
 	lost, bad := ld.mem.nodesWhere(absent), make(map[block.SegmentID]bool)
 	lost[id] = true
+	full := ld.mem.nodesWhere(func(r *nodeReport) bool { return r.last.Health.Fullness >= metadata.DiskFull })
+	stuck := make(map[block.SegmentID]bool) // the node's incomplete copies, if its disk is full
 	var leave []string
 	missing := ld.missingCopies(nodes)
 	for _, node := range nodes {
@@ -38,7 +42,7 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 		reports, _ := ld.mem.segmentReports(node.ID)
 		for _, r := range reports {
 			if mayLackData(&r) || isStale(&r) || missing[r.Segment] {
-				bad[r.Segment] = true
+				bad[r.Segment], stuck[r.Segment] = true, node.ID == id && full[id]
 			}
 		}
 	}
@@ -47,11 +51,20 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 		if v.Deleting {
 			continue
 		}
-		for _, h := range ld.mem.reportedStatus(v).Unhealthy {
-			bad[h.Segment] = true
+		behind := make(map[block.SegmentID]bool) // false for a copy that is only full
+		for _, h := range ld.gatewayReport(&v) {
+			behind[h.Segment] = !onlyFull(h)
 		}
 		ld.eachGroup(v.ID, func(pg metadata.PGConfig) {
-			if whole, needs := copiesLeft(pg, v.Quorum, id, lost, bad); whole < needs {
+			if slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return stuck[s.ID] }) {
+				return // it may never catch up, and no write quorum can be using it
+			}
+			for _, s := range pg.Segments {
+				if lags, listed := behind[s.ID]; lags || listed && !full[s.Node] { // or its disk refuses data
+					bad[s.ID] = true
+				}
+			}
+			if whole, needs := copiesLeft(pg, v.Quorum, id, lost, full, bad); whole < needs {
 				if few++; few == 1 {
 					first = fmt.Sprintf("volume %s, group %v would have %d complete copies, and needs %d to write", v.Name, pg.Index, whole, needs)
 				}
@@ -72,18 +85,47 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 	return block.Errorf(block.Held, "node %s may not be stopped now: %s %s too few other copies; %s%s", id, block.Counted(few, "group"), has, first, counted)
 }
 
+// gatewayReport returns the copies that the volume's gateway last reported as unhealthy, unless that
+// gateway is known to be gone. The copies may have caught up since, and nothing would update the report.
+func (ld *Leader) gatewayReport(v *metadata.Volume) []metadata.SegmentHealth {
+	if !v.Leased && repair.UseOf(v, ld.mem.writer(v)) == repair.Detached {
+		return nil
+	}
+	return ld.mem.reportedStatus(*v).Unhealthy
+}
+
+// fullCopyLag is how far a copy on a full disk may lag and count as complete. Gateways report such a
+// copy as full whether it keeps up or not, and the lag includes the writes that are in flight.
+const fullCopyLag = 4 * block.MiB
+
+// onlyFull reports whether nothing is wrong with a copy, except that its disk is full.
+func onlyFull(h metadata.SegmentHealth) bool { return h.State == metadata.Full && h.Lag <= fullCopyLag }
+
 // copiesLeft returns how many complete copies a group has outside the nodes in lost, and how many
 // make a write quorum. It considers only the quorum sets with a copy on node id. A membership
 // change has two sets, old and new, and the numbers are then those of the set with less to spare.
-func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost map[block.NodeID]bool, bad map[block.SegmentID]bool) (whole, needs int) {
+//
+// The gateway writes to the disks in lastResort only if the other copies, up or down, are too few for
+// a write quorum. Otherwise they do not count.
+func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost, lastResort map[block.NodeID]bool, bad map[block.SegmentID]bool) (whole, needs int) {
 	for _, set := range pg.Sets {
-		there, has := 0, false
+		there, spare, others, has := 0, 0, 0, false
 		for _, i := range set {
 			seg := pg.Segments[i]
 			has = has || seg.Node == id
-			if !lost[seg.Node] && !bad[seg.ID] {
+			if !lastResort[seg.Node] {
+				others++
+			}
+			switch {
+			case lost[seg.Node] || bad[seg.ID]:
+			case lastResort[seg.Node]:
+				spare++
+			default:
 				there++
 			}
+		}
+		if others < q.Of(len(set)).Write {
+			there += spare
 		}
 		if w := q.Of(len(set)).Write; has && (needs == 0 || there-w < whole-needs) {
 			whole, needs = there, w

@@ -69,11 +69,11 @@ func TestH8MayStop(t *testing.T) {
 		for _, i := range c.ill {
 			bad[pg.Segments[i].ID] = true
 		}
-		if whole, needs := copiesLeft(pg, metadata.DefaultQuorum, "a1", lost, bad); (whole >= needs) != c.may {
+		if whole, needs := copiesLeft(pg, metadata.DefaultQuorum, "a1", lost, nil, bad); (whole >= needs) != c.may {
 			t.Errorf("%s: %d copies are left, %d are needed", name, whole, needs)
 		}
 	}
-	if whole, needs := copiesLeft(pg, metadata.DefaultQuorum, "elsewhere", map[block.NodeID]bool{"a1": true, "b1": true, "c1": true}, nil); whole < needs {
+	if whole, needs := copiesLeft(pg, metadata.DefaultQuorum, "elsewhere", map[block.NodeID]bool{"a1": true, "b1": true, "c1": true}, nil, nil); whole < needs {
 		t.Error("a group that has nothing on the node keeps it from being stopped")
 	}
 }

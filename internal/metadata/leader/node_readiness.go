@@ -34,7 +34,9 @@ func (ld *Leader) whyBehind(h *metadata.Heartbeat) (why string, unaccounted []bl
 		refs := suspect[v.ID]
 		if v.Leased {
 			for _, u := range ld.mem.reportedStatus(v).Unhealthy {
-				refs = append(refs, metadata.SegmentRef{Volume: v.ID, PG: u.PG, Segment: u.Segment})
+				if !onlyFull(u) {
+					refs = append(refs, metadata.SegmentRef{Volume: v.ID, PG: u.PG, Segment: u.Segment})
+				}
 			}
 		}
 		if i := slices.IndexFunc(refs, func(r metadata.SegmentRef) bool { return ld.reliedOn(h.Node, r) }); i >= 0 {

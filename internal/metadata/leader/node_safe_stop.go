@@ -14,10 +14,10 @@ import (
 func (ld *Leader) permitStop(ctx context.Context, h *metadata.Heartbeat) error {
 	ld.maintenanceMu.Lock()
 	defer ld.maintenanceMu.Unlock()
-	if takesWrites(h) {
+	if h.Health.Failed == "" {
 		// A volume that writes to all its copies would keep the node from ever stopping.
 		volumes := slices.DeleteFunc(ld.Volumes(), func(v metadata.Volume) bool { return !v.Quorum.Bears() })
-		absent := func(r *nodeReport) bool { return r.stopped() || r.last.CheckCaughtUp || !takesWrites(&r.last) }
+		absent := func(r *nodeReport) bool { return r.stopped() || r.last.CheckCaughtUp }
 		if err := ld.checkMayStop(h.Node, volumes, absent); err != nil {
 			return err
 		}
@@ -27,10 +27,6 @@ func (ld *Leader) permitStop(ctx context.Context, h *metadata.Heartbeat) error {
 	}
 	ld.mem.recordStopping(h.Node, h.Boot)
 	return nil
-}
-
-func takesWrites(h *metadata.Heartbeat) bool {
-	return h.Health.Failed == "" && h.Health.Fullness < metadata.DiskFull
 }
 
 // stopped reports whether the daemon has exited or is about to, although it may still count as up.

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -81,6 +82,118 @@ func TestU24VolumeWithoutRedundancyDelaysNoStop(t *testing.T) {
 		testutil.Must(t, err)
 		if reply := disk.Beat(wantStop); !reply.MayStop {
 			t.Error(reply.Needed)
+		}
+	})
+}
+
+func fullDisk(h *metadata.Heartbeat) { h.Health.Fullness = metadata.DiskFull }
+
+func wantStopWhileFull(h *metadata.Heartbeat) { fullDisk(h); wantStop(h) }
+
+// renew renews the lease of the volume, and reports the copies on the given disks in the given state.
+func (m *missingCase) renew(epoch block.VolumeEpoch, state metadata.SegmentState, lag block.ByteCount, disks ...*daemon) {
+	m.t.Helper()
+	r := metadata.LeaseReport{Volume: m.v.ID, Epoch: epoch, Gateway: "g1"}
+	for _, pg := range m.pgs {
+		for _, s := range pg.Segments {
+			if slices.ContainsFunc(disks, func(d *daemon) bool { return d.Reg.Node == s.Node }) {
+				r.Unhealthy = append(r.Unhealthy, metadata.SegmentHealth{PG: pg.Index, Segment: s.ID, State: state, Lag: lag})
+			}
+		}
+	}
+	_, err := m.c.RenewLease(within(m.t), r)
+	testutil.Must(m.t, err)
+}
+
+// A volume on six full disks still serves reads, overwrites and trims, so only two may stop. None may
+// while two others have fallen behind.
+func TestU24FullDisksKeepAQuorum(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newCaughtUpCase(t)
+		epoch := open(t, m.c, "v", "g1").Volume.Epoch
+		for _, d := range m.daemons {
+			d.Beat(fullDisk)
+		}
+		m.renew(epoch, metadata.Full, 2*fullCopyLag, m.daemons[4:]...)
+		if m.daemons[0].Beat(wantStopWhileFull).MayStop {
+			t.Fatal("a disk may stop while two full copies lag")
+		}
+		m.renew(epoch, metadata.Full, block.Size, m.daemons...)
+		stopped := 0
+		for _, d := range m.daemons {
+			if d.Beat(wantStopWhileFull).MayStop {
+				stopped++
+			}
+		}
+		if stopped != 2 {
+			t.Errorf("%d full disks may stop, want 2", stopped)
+		}
+	})
+}
+
+// A full disk that keeps up becomes ready after a restart, or an upgrade could not go on to the next.
+func TestU24FullDiskCatchesUp(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newCaughtUpCase(t)
+		d, epoch := m.daemons[0], open(t, m.c, "v", "g1").Volume.Epoch
+		m.report(d, len(m.pgs))
+		for lag, want := range map[block.ByteCount]bool{0: true, 2 * fullCopyLag: false} {
+			m.renew(epoch, metadata.Full, lag, d)
+			if reply := d.Beat(func(h *metadata.Heartbeat) { fullDisk(h); h.CheckCaughtUp = true }); reply.CaughtUp != want {
+				t.Errorf("with a lag of %v: caught up %v, reason %q", lag, reply.CaughtUp, reply.Behind)
+			}
+		}
+	})
+}
+
+// Three disks are behind, so the groups have no quorum. One that is full may never catch up, and may stop.
+func TestU24StuckCopyDoesNotBlockItsOwnStop(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newCaughtUpCase(t)
+		behind := func(d *daemon, more func(*metadata.Heartbeat)) bool {
+			return d.Beat(func(h *metadata.Heartbeat) {
+				more(h)
+				for _, pg := range m.pgs {
+					i := slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == d.Reg.Node })
+					ref := metadata.SegmentRef{Volume: m.v.ID, PG: pg.Index, Segment: pg.Segments[i].ID}
+					h.Segments = append(h.Segments, metadata.SegmentReport{SegmentRef: ref, State: metadata.ReportCatchingUp})
+				}
+			}).MayStop
+		}
+		for _, d := range m.daemons[:3] {
+			behind(d, fullDisk)
+		}
+		if m.daemons[3].Beat(wantStopWhileFull).MayStop || behind(m.daemons[0], wantStop) {
+			t.Error("a complete copy, or one that has room to catch up, may stop")
+		}
+		if !behind(m.daemons[1], wantStopWhileFull) {
+			t.Error("a full disk whose copies are incomplete must wait")
+		}
+	})
+}
+
+// A gateway reports two lagging copies, and its lease expires. The report counts for as long as the
+// disks hear from that gateway.
+func TestU24ReportEndsWithItsGateway(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newCaughtUpCase(t)
+		epoch := open(t, m.c, "v", "g1").Volume.Epoch
+		m.renew(epoch, metadata.Lagging, block.MiB, m.daemons[:2]...)
+		mayStopAfter := func(wait time.Duration, writers []metadata.ActiveWriter) (may bool) {
+			for ; wait > 0 && !may; wait -= time.Second {
+				m.clk.Advance(time.Second)
+				for _, d := range m.daemons {
+					d.Beat(func(h *metadata.Heartbeat) { h.Writers = writers })
+				}
+				may = m.daemons[2].Beat(wantStop).MayStop
+			}
+			return may
+		}
+		if mayStopAfter(time.Minute, []metadata.ActiveWriter{{Volume: m.v.ID, Epoch: epoch}}) {
+			t.Fatal("a disk may stop while the gateway that has two lagging copies is serving")
+		}
+		if !mayStopAfter(time.Minute, nil) {
+			t.Error("the report of a dead gateway keeps a disk from stopping")
 		}
 	})
 }
