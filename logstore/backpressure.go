@@ -139,6 +139,17 @@ type writeThrottle struct {
 	progressCount atomic.Uint64 // how often the cleaner has freed something
 }
 
+// cost returns the free space that a batch with the given payload takes from the cleaner. It adds
+// the headroom for the leaves that are new since the last call: 24 KiB for a first write to a leaf.
+func (w *hotLog) cost(payload block.ByteCount) block.ByteCount {
+	was := w.leaves
+	if w.leaves = block.ByteCount(w.store.liveCounts.leaves.Load()); w.leaves <= was {
+		return payload
+	}
+	_, headroom := w.store.allocator.limit() // 0 if there is enough space outside Config.Capacity
+	return payload + min(headroom, headroomFor(w.leaves-was, 0, 0))
+}
+
 const (
 	minCredit = -int64(MaxBatch)
 	maxCredit = int64(MaxBatch)

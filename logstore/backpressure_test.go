@@ -6,6 +6,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/logstore/ckpt"
 )
 
 // While the throttle is on, clients may write as much as the cleaner frees. A wait also ends when
@@ -77,6 +78,22 @@ func TestThrottleCreditIsBounded(t *testing.T) {
 	b.admit(block.GiB, clock.NewFake(time.Time{}), nil)
 	if got := b.credit.Load(); got != minCredit {
 		t.Errorf("a debt of %d", -got)
+	}
+}
+
+// Scattered first writes use up free space seven times as fast as their payload does. A throttle that
+// ignored that would let them run into ENOSPC.
+func TestThrottleChargesForNewLeaves(t *testing.T) {
+	b := newBurnIn(t, small(), 64, 1)
+	g := segment(t, b.s, 1)
+	b.s.hot.cost(0)
+	for i, want := range []block.ByteCount{block.Size + 4*ckpt.LeafSize, block.Size} { // a new leaf, then the same
+		l := lsn(1, block.Seq(i+1))
+		put(t, g, write(l, g.SCL(), block.Index(i), 1))
+		must(t, g.SetFloor(l))
+		if got := b.s.hot.cost(block.Size); got != want {
+			t.Errorf("write %d costs %v, want %v", i, got, want)
+		}
 	}
 }
 

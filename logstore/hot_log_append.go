@@ -25,6 +25,7 @@ type hotLog struct {
 	head       head
 	lastSeq    format.FileSeq // number of the newest hot file
 	newest     newestMarker
+	leaves     block.ByteCount // see cost
 	nextBatch  format.BatchSeq
 	spaceWait  spaceWait         // how long records with payload have waited for space
 	waiters    []chan wakeReason // the waiters woken at the end of the last batch
@@ -201,7 +202,7 @@ func (w *hotLog) write() error {
 		return err
 	}
 	if class == classClient && !w.store.cfg.manual {
-		w.store.throttle.admit(b.payload.Bytes(), w.store.cfg.Clock, w.store.stop)
+		w.store.throttle.admit(w.cost(b.payload.Bytes()), w.store.cfg.Clock, w.store.stop)
 	}
 	if !w.store.cfg.manual {
 		w.store.pager.throttle()
