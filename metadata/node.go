@@ -266,6 +266,8 @@ type HeartbeatReply struct {
 	// RepairRate limits the bytes per second that the node fetches from its peers, and that it
 	// sends to them. It is 0 if the service predates cluster version 5.
 	RepairRate block.ByteCount
+	// MinRepairRate is the limit that remains under any client load; 0 if not sent.
+	MinRepairRate block.ByteCount
 	// TellUses is set if the leader lacks the node's per-volume usage, and wants all of it.
 	TellUses bool
 	// CaughtUp is set if all copies placed on the node are complete (U21). Otherwise Behind is the

@@ -156,6 +156,9 @@ func (r *reporter) applySettings(orders *Orders) {
 	if orders.RepairRate != 0 {
 		r.s.peerTraffic.setRepairRate(orders.RepairRate)
 	}
+	if orders.MinRepairRate != 0 {
+		r.s.peerTraffic.setMinRepairRate(orders.MinRepairRate)
+	}
 }
 
 // reportShutdown tells the metadata service of a clean exit, so a restart need not wait (D4).

@@ -22,7 +22,9 @@ func TestSettingsReachTheDaemon(t *testing.T) {
 		}
 	}
 	eventually(t, "the usual limit", upTo(75))
-	d.reg.set(func() { d.reg.orders.PlaceUpTo, d.reg.orders.RepairRate = 80, 50*block.MiB })
+	d.reg.set(func() {
+		d.reg.orders = Orders{PlaceUpTo: 80, RepairRate: 50 * block.MiB, MinRepairRate: 30 * block.MiB}
+	})
 	eventually(t, "a higher limit", upTo(80))
 	heard := 0
 	d.reg.set(func() { d.reg.orders, heard = Orders{}, len(d.reg.reports) })
@@ -32,6 +34,9 @@ func TestSettingsReachTheDaemon(t *testing.T) {
 	})
 	if taken, given := d.peerTraffic.inbound.limit.Load(), d.peerTraffic.outbound.limit.Load(); taken != 50<<20 || given != 50<<20 {
 		t.Errorf("the limits are %d bytes per second inbound and %d outbound", taken, given)
+	}
+	if taken, given := d.peerTraffic.inbound.least.Load(), d.peerTraffic.outbound.least.Load(); taken != 30<<20 || given != 30<<20 {
+		t.Errorf("the minimums are %d bytes per second inbound and %d outbound", taken, given)
 	}
 	if !upTo(80)() {
 		t.Error("an answer without settings has changed one")

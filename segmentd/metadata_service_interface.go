@@ -184,6 +184,8 @@ type Orders struct {
 	PlaceUpTo int
 	// RepairRate limits the traffic between daemons, in bytes per second; 0 if not sent.
 	RepairRate block.ByteCount
+	// MinRepairRate is the limit that remains under any client load; 0 if not sent.
+	MinRepairRate block.ByteCount
 	// TellUses asks the daemon for the usage of all volumes, which the metadata service lacks.
 	TellUses bool
 	// Seek lists the volumes for which this daemon has reported fewer copies than were assigned to its

@@ -133,7 +133,7 @@ func (r *Registry) Heartbeat(ctx context.Context, rep segmentd.Report) (segmentd
 	o := segmentd.Orders{
 		Drop: reply.Drop, Scrub: reply.Scrub, Length: reply.Length, WentBack: reply.WentBack, Grown: reply.Grown, Whole: reply.Whole,
 		Trust: reply.Trust, PlaceUpTo: reply.PlaceUpTo, RepairRate: reply.RepairRate, TellUses: reply.TellUses, Seek: reply.Seek,
-		Level: reply.Level,
+		Level: reply.Level, MinRepairRate: reply.MinRepairRate,
 	}
 	if _, at := r.Client.Seen(); at != (metadata.Position{}) {
 		o.Seen = at.String()

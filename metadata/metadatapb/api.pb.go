@@ -1818,21 +1818,22 @@ type HeartbeatReply struct {
 	Scrub         bool                   `protobuf:"varint,4,opt,name=scrub,proto3" json:"scrub,omitempty"`   // start a scrub now
 	Length        uint64                 `protobuf:"varint,5,opt,name=length,proto3" json:"length,omitempty"` // the greatest log length that the leader has heard since the daemon started
 	Trust         []*TrustedSegment      `protobuf:"bytes,6,rep,name=trust,proto3" json:"trust,omitempty"`
-	WentBack      bool                   `protobuf:"varint,7,opt,name=went_back,json=wentBack,proto3" json:"went_back,omitempty"`        // a gateway found that the daemon has lost acknowledged writes since it started
-	Grown         [][]byte               `protobuf:"bytes,8,rep,name=grown,proto3" json:"grown,omitempty"`                               // ids of volumes whose size or access list has changed
-	PlaceUpTo     uint32                 `protobuf:"varint,9,opt,name=place_up_to,json=placeUpTo,proto3" json:"place_up_to,omitempty"`   // fill level, in percent, up to which a disk takes new segments; 0: not set
-	RepairRate    uint64                 `protobuf:"varint,10,opt,name=repair_rate,json=repairRate,proto3" json:"repair_rate,omitempty"` // limit for repair traffic to and from peers, in bytes per second; 0: not set
-	TellUses      bool                   `protobuf:"varint,11,opt,name=tell_uses,json=tellUses,proto3" json:"tell_uses,omitempty"`       // the leader needs a full report of the node's usage by volume
-	Ask           []*NodeRef             `protobuf:"bytes,12,rep,name=ask,proto3" json:"ask,omitempty"`                                  // nodes to probe
-	Keep          []byte                 `protobuf:"bytes,13,opt,name=keep,proto3" json:"keep,omitempty"`                                // id of a detached volume for which the daemon is to act as repair worker; empty: none
-	Whole         [][]byte               `protobuf:"bytes,14,rep,name=whole,proto3" json:"whole,omitempty"`                              // ids of restored volumes that now have all their data; the daemon updates their descriptors
-	Seek          [][]byte               `protobuf:"bytes,15,rep,name=seek,proto3" json:"seek,omitempty"`                                // ids of volumes with fewer copies on the node than are placed there; the daemon reports the missing ones
-	Fence         [][]byte               `protobuf:"bytes,50,rep,name=fence,proto3" json:"fence,omitempty"`                              // ids of volumes to open and close at once, which fences their gateways (U4)
-	CaughtUp      bool                   `protobuf:"varint,51,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`       // the node has complete copies of all that is placed on it (U21)
-	Behind        string                 `protobuf:"bytes,52,opt,name=behind,proto3" json:"behind,omitempty"`                            // why not, for display
-	MayStop       bool                   `protobuf:"varint,53,opt,name=may_stop,json=mayStop,proto3" json:"may_stop,omitempty"`          // every group has a write quorum without the node, which now counts as stopped (U24)
-	Needed        string                 `protobuf:"bytes,54,opt,name=needed,proto3" json:"needed,omitempty"`                            // why not, for display
-	Level         uint32                 `protobuf:"varint,55,opt,name=level,proto3" json:"level,omitempty"`                             // the committed cluster version; 0 if the leader predates version 8
+	WentBack      bool                   `protobuf:"varint,7,opt,name=went_back,json=wentBack,proto3" json:"went_back,omitempty"`                   // a gateway found that the daemon has lost acknowledged writes since it started
+	Grown         [][]byte               `protobuf:"bytes,8,rep,name=grown,proto3" json:"grown,omitempty"`                                          // ids of volumes whose size or access list has changed
+	PlaceUpTo     uint32                 `protobuf:"varint,9,opt,name=place_up_to,json=placeUpTo,proto3" json:"place_up_to,omitempty"`              // fill level, in percent, up to which a disk takes new segments; 0: not set
+	RepairRate    uint64                 `protobuf:"varint,10,opt,name=repair_rate,json=repairRate,proto3" json:"repair_rate,omitempty"`            // limit for repair traffic to and from peers, in bytes per second; 0: not set
+	TellUses      bool                   `protobuf:"varint,11,opt,name=tell_uses,json=tellUses,proto3" json:"tell_uses,omitempty"`                  // the leader needs a full report of the node's usage by volume
+	Ask           []*NodeRef             `protobuf:"bytes,12,rep,name=ask,proto3" json:"ask,omitempty"`                                             // nodes to probe
+	Keep          []byte                 `protobuf:"bytes,13,opt,name=keep,proto3" json:"keep,omitempty"`                                           // id of a detached volume for which the daemon is to act as repair worker; empty: none
+	Whole         [][]byte               `protobuf:"bytes,14,rep,name=whole,proto3" json:"whole,omitempty"`                                         // ids of restored volumes that now have all their data; the daemon updates their descriptors
+	Seek          [][]byte               `protobuf:"bytes,15,rep,name=seek,proto3" json:"seek,omitempty"`                                           // ids of volumes with fewer copies on the node than are placed there; the daemon reports the missing ones
+	Fence         [][]byte               `protobuf:"bytes,50,rep,name=fence,proto3" json:"fence,omitempty"`                                         // ids of volumes to open and close at once, which fences their gateways (U4)
+	CaughtUp      bool                   `protobuf:"varint,51,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`                  // the node has complete copies of all that is placed on it (U21)
+	Behind        string                 `protobuf:"bytes,52,opt,name=behind,proto3" json:"behind,omitempty"`                                       // why not, for display
+	MayStop       bool                   `protobuf:"varint,53,opt,name=may_stop,json=mayStop,proto3" json:"may_stop,omitempty"`                     // every group has a write quorum without the node, which now counts as stopped (U24)
+	Needed        string                 `protobuf:"bytes,54,opt,name=needed,proto3" json:"needed,omitempty"`                                       // why not, for display
+	Level         uint32                 `protobuf:"varint,55,opt,name=level,proto3" json:"level,omitempty"`                                        // the committed cluster version; 0 if the leader predates version 8
+	MinRepairRate uint64                 `protobuf:"varint,56,opt,name=min_repair_rate,json=minRepairRate,proto3" json:"min_repair_rate,omitempty"` // bytes per second that repair traffic keeps under load; 0: not set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2010,6 +2011,13 @@ func (x *HeartbeatReply) GetNeeded() string {
 func (x *HeartbeatReply) GetLevel() uint32 {
 	if x != nil {
 		return x.Level
+	}
+	return 0
+}
+
+func (x *HeartbeatReply) GetMinRepairRate() uint64 {
+	if x != nil {
+		return x.MinRepairRate
 	}
 	return 0
 }
@@ -11047,7 +11055,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06passes\x18\x06 \x01(\x04R\x06passes\x12\x19\n" +
 	"\bbegan_ns\x18\a \x01(\x03R\abeganNs\x12\x19\n" +
 	"\bended_ns\x18\b \x01(\x03R\aendedNs\x12\x17\n" +
-	"\anext_ns\x18\t \x01(\x03R\x06nextNs\"\x91\x05\n" +
+	"\anext_ns\x18\t \x01(\x03R\x06nextNs\"\xb9\x05\n" +
 	"\x0eHeartbeatReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x124\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1e.sextant.metadata.v1.NodeStateR\x05state\x123\n" +
@@ -11071,7 +11079,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06behind\x184 \x01(\tR\x06behind\x12\x19\n" +
 	"\bmay_stop\x185 \x01(\bR\amayStop\x12\x16\n" +
 	"\x06needed\x186 \x01(\tR\x06needed\x12\x14\n" +
-	"\x05level\x187 \x01(\rR\x05level\";\n" +
+	"\x05level\x187 \x01(\rR\x05level\x12&\n" +
+	"\x0fmin_repair_rate\x188 \x01(\x04R\rminRepairRate\";\n" +
 	"\aReached\x12\x18\n" +
 	"\areached\x18\x01 \x03(\tR\areached\x12\x16\n" +
 	"\x06missed\x18\x02 \x03(\tR\x06missed\"\x9a\x01\n" +

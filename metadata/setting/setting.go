@@ -188,7 +188,9 @@ var (
 	// Those copies are not rebuilt.
 	ZoneReduceAfter = orOff(add("zone-reduce-after", OrOff, 60*minute, 5, 30*day, "time until attached volumes drop a failed zone"))
 
-	RepairRate  = add("repair-rate", Bytes, 2<<30, 16<<20, 2<<30, "bytes that each daemon may copy per second for repair")
+	RepairRate    = add("repair-rate", Bytes, 2<<30, 16<<20, 2<<30, "bytes that each daemon may copy per second for repair")
+	MinRepairRate = add("min-repair-rate", Bytes, 16<<20, 16<<20, 2<<30, "bytes per second that repair keeps under any load")
+
 	BackupEvery = add("backup-every", Seconds, 5, 1, 60*minute, "how long a write may wait before it is backed up")
 	// BackupVerify is off by default, because providers can charge more for reads than for storage.
 	BackupVerify = longPeriod("", orOff(add("backup-verify", OrOff, 0, minute, 3650*day, "how often all data in the backup is read back")))

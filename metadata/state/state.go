@@ -68,6 +68,7 @@ import (
 //	   SnapshotRecord.backup. They take over VolumeRecord.snapshots and forgotten_ns,
 //	   and an opening may skip epochs.
 //	8: heartbeat replies announce the version, so that segment daemons can change their formats.
+//	   The setting min-repair-rate.
 const Version = metadata.Level
 
 // The versions that introduced each feature. Apply checks a command against the version that it was
@@ -101,6 +102,8 @@ const (
 	KeysLevel = 6
 	// BackupKeyLevel is the first cluster version with encrypted backup stores.
 	BackupKeyLevel = 7
+	// MinRepairRateLevel is the first cluster version whose leaders all send the setting min-repair-rate.
+	MinRepairRateLevel = 8
 )
 
 // FirstLevel is the version of a cluster that has not committed one. Programs that predate cluster

@@ -150,6 +150,7 @@ func (ld *Leader) Heartbeat(ctx context.Context, h metadata.Heartbeat) (*pb.Hear
 		Grown: ld.mem.notices.changedDescriptors(ld.mem.downAfter()), Whole: ld.mem.notices.completeVolumes(),
 		PlaceUpTo: uint32(ld.fsm.Settings().Of(setting.PlaceUpTo)), RepairRate: uint64(ld.fsm.Settings().Of(setting.RepairRate)),
 		TellUses: !heard.usageKnown, Seek: ld.mem.notices.missingChecks(h.Node), Level: ld.fsm.Level(),
+		MinRepairRate: uint64(ld.fsm.Settings().Of(setting.MinRepairRate)),
 	}
 	if h.CheckCaughtUp {
 		why, unaccounted := ld.whyBehind(&h)

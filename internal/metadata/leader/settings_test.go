@@ -10,6 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/metadata/consensus"
 	"github.com/sextantdisk/sextant/metadata"
+	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
 	"github.com/sextantdisk/sextant/metadata/setting"
 )
 
@@ -34,6 +35,10 @@ func TestSettingsTakeEffect(t *testing.T) {
 		}
 		if got := beat(block.TiB / 2).PlaceUpTo; got != 75 {
 			t.Errorf("daemons are told to take new segments up to %d %%", got)
+		}
+		setAll(t, c, metadata.SettingText{Name: "min-repair-rate", Value: "200MiB"})
+		if got := beat(block.TiB / 2).MinRepairRate; got != 200*block.MiB {
+			t.Errorf("daemons are told to repair at %v/s or more", got)
 		}
 		placeable := func() error {
 			volume := spec("v"+metadata.NewVolumeID().String()[:8], block.MiB)
@@ -102,6 +107,13 @@ func TestSettingsNeedTheLevel(t *testing.T) {
 		all, err := c.Settings(within(t))
 		if err != nil || len(all) != len(setting.All())+len(setting.Words()) || all[0].Value != all[0].Standard {
 			t.Errorf("settings below level 5: %+v, %v", all, err)
+		}
+		if _, err := n.node.Propose(within(t), &pb.Command{Body: &pb.Command_SetLevel{SetLevel: &pb.SetLevel{Level: 7}}}); err != nil {
+			t.Fatal(err)
+		}
+		setAll(t, c, metadata.SettingText{Name: "lost-after", Value: "1h"})
+		if _, err := c.SetSettings(within(t), []metadata.SettingText{{Name: "min-repair-rate", Value: "1GiB"}}); !errors.Is(err, block.Version) {
+			t.Errorf("min-repair-rate set below level 8: %v", err)
 		}
 	})
 }

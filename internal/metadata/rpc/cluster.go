@@ -104,6 +104,11 @@ func (s *Server) SetSettings(ctx context.Context, req *pb.SetSettingsRequest) (*
 			c.Events = append(c.Events, leader.NewEvent(metadata.EventSettingChanged, "setting "+to.Word.Name, "%s", what))
 			continue
 		}
+		if to.Setting == setting.MinRepairRate {
+			if err := s.verifyLevel(ctx, "changing "+to.Setting.Name, state.MinRepairRateLevel); err != nil {
+				return nil, err
+			}
+		}
 		c.Settings = append(c.Settings, &pb.SettingValue{Name: to.Setting.Name, Value: uint64(to.Value), Standard: to.Standard})
 		if was := before.Of(to.Setting); was != to.Value {
 			c.Events = append(c.Events, leader.NewEvent(metadata.EventSettingChanged, "setting "+to.Setting.Name,
