@@ -30,6 +30,17 @@ func (m *Machine) newer(d *donor) bool {
 // reach further.
 func (m *Machine) ahead(d *donor) bool { return d.Readable > m.floor && d.SCL > m.scl }
 
+// current returns a test for the donors that are not lagging. One leaf from a lagging peer would force
+// this segment to replay all that the peer has missed, including writes that were trimmed since. A peer
+// that has the pull's target does not count as lagging, although the others may be further by now.
+func (m *Machine) current() func(*donor) bool {
+	needed := m.upTo
+	if top := m.listDonor(); top >= 0 {
+		needed = min(needed, m.peers[top].Readable)
+	}
+	return func(d *donor) bool { return m.ahead(d) && d.SCL >= needed }
+}
+
 // peerHasRecords reports whether some peer can supply all records after this segment's floor
 // (oldest readable LSN), because its log reaches further and its own floor is no higher. This
 // matters after a power failure: floors are saved later than records, so every peer's floor may
@@ -133,6 +144,11 @@ func (m *Machine) copyLeaves() {
 			m.ask(Effect{Kind: Hydrate, Cut: m.cut})
 		}
 		return
+	}
+	if current := m.current(); m.best(current, higher) >= 0 {
+		if m.askLeaves(current); m.inFlight > 0 {
+			return
+		}
 	}
 	worth := m.newer
 	if m.best(m.ahead, higher) >= 0 {

@@ -2,6 +2,7 @@ package pull
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -355,6 +356,30 @@ func TestR22FromNothingByLeaves(t *testing.T) {
 	s.step(Input{Kind: Begin, UpTo: 100}, "discover")
 	s.step(Input{Kind: Found, Peers: 1}, "")
 	s.step(stand(0, 100, 0), "records 0 (0, 100]")
+}
+
+// R22: a peer that has missed writes supplies leaves only if no current one can.
+func TestR22StalePeerIsTheLastDonor(t *testing.T) {
+	s := &driver{t: t}
+	s.step(Input{Kind: Begin, UpTo: 100}, "discover")
+	s.step(Input{Kind: Found, Peers: 2}, "")
+	s.m.Step(stand(0, 100, 90))
+	s.m.Step(Input{Kind: Gone})
+	s.step(stand(1, 50, 50), "begin")
+	s.step(Input{Kind: Begun}, "marks 0 after 0 from 0")
+	asked := func(in Input) (peers []Peer) {
+		for _, e := range s.m.Step(in) {
+			peers = append(peers, e.Peer)
+		}
+		return peers
+	}
+	if got := asked(Input{Kind: Marks, Cut: 90, Marks: []Mark{{MaxLSN: 80}, {Block: 512, MaxLSN: 90}}}); !slices.Equal(got, []Peer{0, 0}) {
+		t.Fatalf("the leaves are requested from %v", got)
+	}
+	s.step(Input{Kind: Taken, Cut: 90}, "")
+	if got := asked(Input{Kind: Refused, Block: 512}); !slices.Equal(got, []Peer{1}) {
+		t.Fatalf("a refused leaf is requested from %v", got)
+	}
 }
 
 // R22: an interrupted hydration continues with leaves, whatever the peers' logs hold.
