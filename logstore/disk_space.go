@@ -60,6 +60,10 @@ func (s *Store) PlaceUpTo(percent int) { s.placeUpTo.Store(uint32(max(0, min(per
 // the store leaves that level, so that the level does not flap.
 const spaceSlack = 1
 
+// criticalPercent is how far beyond SpaceFull a store becomes critical: at 92 % live. The cleaner skips
+// files above 95 % live, so that leaves 3 % for overwrites and for records that already have an LSN.
+const criticalPercent = 2
+
 // Space breaks down a store's capacity. Live, Dead, Reserved and Free add up to Capacity, unless
 // files from an earlier, larger capacity exceed it.
 type Space struct {
@@ -82,6 +86,8 @@ type Space struct {
 	// Free does not imply that, because Free includes the unused ends of files.
 	Room  bool
 	Level SpaceLevel
+	// Critical is set if a full store has grown by another criticalPercent.
+	Critical bool
 	// PlaceUpTo is the percentage of live bytes up to which new segments are accepted.
 	PlaceUpTo int
 	// IndexLimit is the memory limit for the block indexes (Config.IndexLimit). Crowded is set if the
@@ -111,6 +117,16 @@ func (s *Space) levelOf(was SpaceLevel, file block.ByteCount, limits spaceLimits
 		}
 	}
 	return SpaceOK
+}
+
+// critical reports whether the store or its index is critical. It needs the previous result for hysteresis.
+func (s *Space) critical(was bool, file, index block.ByteCount) bool {
+	usable, beyond := s.Capacity-min(s.Capacity, s.Reserved), block.ByteCount(criticalPercent)
+	if was {
+		beyond -= spaceSlack
+	}
+	return s.Live >= reclaim.FullAt(usable, file)+usable*beyond/100 ||
+		s.IndexLimit > 0 && index >= s.IndexLimit/100*(reclaim.FullPercent+beyond)
 }
 
 // applyIndexLimit raises s.Level if the block indexes are closer to their memory limit than the
@@ -213,6 +229,8 @@ func (s *Store) Space() Space {
 	_, memory := s.IndexMemory()
 	sp.applyIndexLimit(was, memory, s.cfg.IndexLimit, f.limits)
 	s.level.Store(uint32(sp.Level))
+	sp.Critical = sp.critical(s.critical.Load(), f.fileSize, memory)
+	s.critical.Store(sp.Critical)
 	return sp
 }
 

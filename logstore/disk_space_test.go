@@ -54,6 +54,19 @@ func TestSpaceLevels(t *testing.T) {
 	}
 }
 
+// TestH47CriticalLevel checks the threshold and its hysteresis, for live data and for index memory.
+func TestH47CriticalLevel(t *testing.T) {
+	for _, c := range []struct {
+		used      block.ByteCount // of 1000
+		was, want bool
+	}{{900, false, false}, {919, false, false}, {920, false, true}, {910, true, true}, {909, true, false}} {
+		disk, crowded := Space{Capacity: 1050, Reserved: 50, Live: c.used}, Space{Capacity: 1000, IndexLimit: 1000}
+		if disk.critical(c.was, 1, 0) != c.want || crowded.critical(c.was, 1, c.used) != c.want {
+			t.Errorf("%+v: wrong for live data or for index memory", c)
+		}
+	}
+}
+
 // TestPlaceUpTo checks that a store accepts new segments up to the configured percentage, but
 // always below 75 % and never from 80 % on.
 func TestPlaceUpTo(t *testing.T) {

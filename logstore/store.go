@@ -34,6 +34,7 @@ type Store struct {
 	spans      spanTable
 	suspects   suspectSet
 	level      atomic.Uint32 // the SpaceLevel that was last computed
+	critical   atomic.Bool   // the same for Space.Critical
 	// placeUpTo is how full the store may be, in percent, and still take new segments; 0 if unset.
 	placeUpTo    atomic.Uint32
 	throttle     writeThrottle
@@ -149,10 +150,20 @@ func byCreation(a, b *Segment) int { return int(a.idx) - int(b.idx) }
 // gateways are fenced from the start (rule R24). The segment is durable on return. Error kinds:
 // Exists, Invalid, NoSpace, and any from Wait.
 func (s *Store) CreateSegment(id block.SegmentID, promise block.VolumeEpoch, config []byte) (*Segment, error) {
+	return s.createBelow(SpaceNoSegments, id, promise, config)
+}
+
+// CreateReplacement is like CreateSegment, for a segment that replaces another. It is refused only if
+// the store is full (H46).
+func (s *Store) CreateReplacement(id block.SegmentID, promise block.VolumeEpoch, config []byte) (*Segment, error) {
+	return s.createBelow(SpaceFull, id, promise, config)
+}
+
+func (s *Store) createBelow(limit SpaceLevel, id block.SegmentID, promise block.VolumeEpoch, config []byte) (*Segment, error) {
 	if id.IsZero() || promise > block.MaxVolumeEpoch {
 		return nil, block.Errorf(block.Invalid, "a segment needs an id, and a volume epoch of at most %d", block.MaxVolumeEpoch)
 	}
-	if sp := s.Space(); sp.Level >= SpaceNoSegments {
+	if sp := s.Space(); sp.Level >= limit {
 		what := "the amount of live data"
 		if sp.Crowded {
 			what = "the memory of its index, which is limited to " + sp.IndexLimit.String()

@@ -41,6 +41,7 @@ type puller struct {
 	tasks      sync.WaitGroup // sources and calls
 	notify     func()         // reports progress to the writer; may be nil
 	lastNotify time.Time
+	crossings  uint32 // fullness.crossings when the pull was requested
 }
 
 type event struct {
@@ -84,10 +85,11 @@ func (x *peerTraffic) pull(h *replica, upTo block.LSN, donor *wireclient.Peer, n
 	if !h.catchingUp.CompareAndSwap(false, true) {
 		return
 	}
+	crossings := x.s.disk.fullness.crossings.Load()
 	x.s.tasks.Go(func() {
 		select {
 		case x.pullSlots <- struct{}{}:
-			x.runPull(h, upTo, donor, notify)
+			x.runPull(h, upTo, donor, notify, crossings)
 			<-x.pullSlots
 		case <-x.s.ctx.Done():
 		}
@@ -98,13 +100,13 @@ func (x *peerTraffic) pull(h *replica, upTo block.LSN, donor *wireclient.Peer, n
 	})
 }
 
-func (x *peerTraffic) runPull(h *replica, upTo block.LSN, donor *wireclient.Peer, notify func()) {
+func (x *peerTraffic) runPull(h *replica, upTo block.LSN, donor *wireclient.Peer, notify func(), crossings uint32) {
 	s, st := x.s, h.log.State()
 	progress := &pullProgress{began: s.clock.Now()}
 	h.progress.Store(progress)
 	defer h.progress.Store(nil)
 	p := &puller{
-		s: s, h: h, ident: h.identity(), notify: notify, lastNotify: progress.began,
+		s: s, h: h, ident: h.identity(), notify: notify, lastNotify: progress.began, crossings: crossings,
 		events: make(chan event), unsaved: make(chan pendingWrite, maxUnsaved),
 	}
 	log := s.log.With("segment", h.log.ID(), "pg", p.ident.PG, "epoch", p.ident.Epoch)
@@ -136,6 +138,9 @@ func (p *puller) run(begin pull.Input, donor *wireclient.Peer) error {
 	defer timer.Stop()
 	p.step(begin)
 	for p.m.Phase() != pull.Done && p.m.Phase() != pull.Failed {
+		if p.s.disk.fullness.crossings.Load() != p.crossings {
+			return block.Errorf(block.NoSpace, "the disk is full, and keeps its remaining space for overwrites and trims") // H47
+		}
 		select {
 		case e := <-p.events:
 			if e.in.Kind == pull.Found {
@@ -259,9 +264,9 @@ func (c *conn) handleCatchUp(h wire.Header, meta []byte) error {
 		return nil
 	}
 	donor := wireclient.Peer{Segment: m.DonorSegment, Node: m.DonorNode, Disk: m.DonorDisk, Address: m.DonorAddress}
-	w, tag := c.w, h.Tag
+	w, level, tag := c.w, c.level, h.Tag
 	c.s.peerTraffic.pull(rep, m.UpTo, &donor, func() {
-		if w.Queue(rep.appendAck(nil, tag, m.Epoch, 0), nil, nil) == nil {
+		if w.Queue(rep.appendAck(nil, level, tag, m.Epoch, 0), nil, nil) == nil {
 			w.Flush()
 		}
 	})

@@ -258,6 +258,8 @@ const (
 // before the log has to refuse anything (protocol §2.9).
 type fullness struct {
 	full       atomic.Bool   // reported in acks
+	critical   atomic.Bool   // reported in acks; implies full
+	crossings  atomic.Uint32 // how often the disk has become critical; each time ends the running pulls
 	shortSince atomic.Int64  // since when the log has been refusing records, in Unix ns; 0 if it has room
 	level      atomic.Uint32 // logstore.SpaceLevel at the last check
 	appended   atomic.Uint64 // bytes appended since the last check
@@ -270,7 +272,11 @@ func (r *fullness) update(now time.Time, space logstore.Space) {
 		r.shortSince.CompareAndSwap(short, 0)
 		short = 0
 	}
-	r.full.Store(space.Level >= logstore.SpaceFull || short != 0 && now.Sub(time.Unix(0, short)) >= shortageGrace)
+	refusing := short != 0 && now.Sub(time.Unix(0, short)) >= shortageGrace
+	r.full.Store(space.Level >= logstore.SpaceFull || refusing)
+	if critical := space.Critical || refusing; !r.critical.Swap(critical) && critical {
+		r.crossings.Add(1)
+	}
 }
 
 // recordAppend records that n bytes were appended, and reports whether a space check is due.

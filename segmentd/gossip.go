@@ -226,7 +226,7 @@ func (g *gossiper) compare(q positionQuery, stand *wire.Stand) {
 	if err := q.h.applyProgress(own.Epoch, wire.Progress{Floor: v.Floor}); err != nil {
 		g.s.log.Warn("cannot advance a segment's oldest readable LSN to match its peer's", "segment", q.h.log.ID(), "peer", q.peer.Node, "floor", v.Floor, "err", err)
 	}
-	if v.UpTo != 0 {
+	if v.UpTo != 0 && !g.s.disk.fullness.critical.Load() { // only a gateway may spend the margin (H47)
 		g.s.peerTraffic.pull(q.h, v.UpTo, nil, nil)
 	}
 }

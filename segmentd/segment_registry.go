@@ -254,7 +254,11 @@ func (s *Server) createInLog(id *wire.Identity, b *creation) (*replica, error) {
 		meta.Card = placed.Card
 	}
 	b.stale = meta.Doubtful
-	g, err := s.disk.store.CreateSegment(id.Segment, id.Epoch, meta.Encode())
+	create := s.disk.store.CreateSegment
+	if id.Member > 1 { // the group exists already
+		create = s.disk.store.CreateReplacement
+	}
+	g, err := create(id.Segment, id.Epoch, meta.Encode())
 	if err != nil {
 		return nil, err
 	}

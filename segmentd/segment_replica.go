@@ -63,11 +63,13 @@ func (h *replica) ack(to block.VolumeEpoch, stamp wire.Stamp) (wire.Ack, *wire.R
 	}, stamp, h.catchingUp.Load())
 }
 
-func (h *replica) appendAck(b []byte, tag wire.Tag, to block.VolumeEpoch, stamp wire.Stamp) []byte {
+// appendAck appends the result of ack as a frame for a gateway with the given protocol level.
+func (h *replica) appendAck(b []byte, level wire.Level, tag wire.Tag, to block.VolumeEpoch, stamp wire.Stamp) []byte {
 	ack, refuse := h.ack(to, stamp)
 	if refuse != nil {
 		return refuse.Append(b, tag)
 	}
+	ack.Critical = ack.Full && level >= wire.DisksLevel && h.disk.fullness.critical.Load() // older gateways reject the bit
 	return ack.Append(b, tag)
 }
 

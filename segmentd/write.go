@@ -198,7 +198,7 @@ func (c *conn) handleMend(h wire.Header, meta []byte) error {
 			c.log.Info("repaired a damaged block", "segment", m.Segment, "block", m.Block+block.Index(i))
 		}
 	}
-	c.send(rep.appendAck(c.head[:0], h.Tag, m.Epoch, 0), nil, nil)
+	c.send(rep.appendAck(c.head[:0], c.level, h.Tag, m.Epoch, 0), nil, nil)
 	return nil
 }
 

@@ -152,7 +152,7 @@ func (r *round) sendAck(a *pendingAck) {
 	if err := a.replica.applyProgress(a.epoch, a.progress); err != nil {
 		r.c.log.Error("cannot apply the gateway's oldest readable LSN and committed LSN", "segment", a.replica.log.ID(), "floor", a.progress.Floor, "err", err)
 	}
-	r.send(a.replica.appendAck(r.head[:0], a.tag, a.epoch, a.progress.Stamp))
+	r.send(a.replica.appendAck(r.head[:0], r.c.level, a.tag, a.epoch, a.progress.Stamp))
 }
 
 // send queues a frame without payload. The caller may reuse head immediately.

@@ -18,8 +18,8 @@ const (
 	// be to a file system's journal, so it may allocate space even on full disks.
 	shortWrite block.Count = 32
 	// newBlockShare limits the space that short writes may add while the disks are full to
-	// 1/newBlockShare of the group's size. The disks keep a larger margin than that (protocol
-	// §2.9).
+	// 1/newBlockShare of the group's size. That keeps one group from taking all of the disks'
+	// margin. The disks limit the total, by reporting that they are critical (protocol §2.9).
 	newBlockShare = 64
 )
 
@@ -82,7 +82,7 @@ func (g *group) fitsLocked(runs []wire.Run, n block.Count) bool {
 		return true
 	}
 	added := g.mu.fresh + block.ByteCount(fresh)*block.Size
-	if n >= shortWrite || added > g.v.info.Geometry.PGSize/newBlockShare {
+	if n >= shortWrite || !g.mu.machine.HasMargin() || added > g.v.info.Geometry.PGSize/newBlockShare {
 		return false
 	}
 	g.mu.fresh = added

@@ -7,6 +7,10 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/volume/pg"
+	"github.com/sextantdisk/sextant/volume/quorum"
+	"github.com/sextantdisk/sextant/wire"
 )
 
 // limitCapacity restarts all nodes with a log of limited capacity.
@@ -74,8 +78,8 @@ func TestT29OverwritesSucceedOnFullDisks(t *testing.T) {
 	for ; err == nil; short++ {
 		err = g.try(end+block.Offset(2*block.MiB)+block.Offset(short*block.Size), fill('c', block.Size))
 	}
-	if want := int(32 * block.MiB / newBlockShare / block.Size); !errors.Is(err, block.NoSpace) || short != want+1 {
-		t.Fatalf("short write %d to new blocks: %v; %d should be accepted", short, err, want)
+	if want := int(32 * block.MiB / newBlockShare / block.Size); !errors.Is(err, block.NoSpace) || short > want+1 { // fewer if the disks are critical
+		t.Fatalf("short write %d to new blocks: %v; at most %d should be accepted", short, err, want)
 	}
 	if err := g.try(0, fill('d', 64<<10)); err != nil {
 		t.Fatalf("an overwrite after that: %v", err)
@@ -88,6 +92,56 @@ func TestT29OverwritesSucceedOnFullDisks(t *testing.T) {
 		if clock.Real().Now().Sub(start) > testTimeout {
 			t.Fatalf("after a trim: %v", err)
 		}
+	}
+}
+
+// TestH47CriticalDisksEndShortWrites checks both limits on short writes to new blocks: the group's share,
+// and the disks' margin. Overwrites go on.
+func TestH47CriticalDisksEndShortWrites(t *testing.T) {
+	t.Parallel()
+	s := newScripted(t)
+	s.v.info.Geometry.PGSize = 32 * block.MiB
+	s.full(true, 0, 1, 2, 3, 4, 5)
+	fits := func(runs ...wire.Run) bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.fitsLocked(runs, 1)
+	}
+	short := 0
+	for fits() {
+		short++
+	}
+	if want := int(s.v.info.Geometry.PGSize / newBlockShare / block.Size); short != want {
+		t.Fatalf("%d short writes to new blocks are accepted, want %d", short, want)
+	}
+	s.mu.fresh = 0
+	for i := range quorum.Member(3) {
+		if !fits() {
+			t.Fatalf("a short write is refused with %d critical disks", i)
+		}
+		s.input(pg.Input{Kind: pg.Acked, Member: i, Ack: &wire.Ack{
+			Identity: wire.Identity{Epoch: 1}, SCL: s.mu.machine.Tail(), Stamp: wire.Stamp(1 << 62), Full: true, Critical: true,
+		}})
+	}
+	if fits() || !fits(wire.Run{Kind: wire.RunData, Count: 1}) {
+		t.Error("with three critical disks, only overwrites must be accepted")
+	}
+}
+
+// TestL9GatewayReportsIntactCopies checks that a full copy is intact, and a damaged or unreachable one is not.
+func TestL9GatewayReportsIntactCopies(t *testing.T) {
+	t.Parallel()
+	s := newScripted(t)
+	ms := s.membership.Load()
+	for i := range ms.members {
+		ms.members[i] = metadata.Segment{ID: block.SegmentID{byte(i + 1)}, Hydrated: true}
+	}
+	ms.cfg.Segments, ms.cfg.Sets = ms.members, [][]int{{0, 1, 2, 3, 4, 5}}
+	s.full(true, 0)
+	s.input(pg.Input{Kind: pg.Down, Member: 1})
+	s.input(pg.Input{Kind: pg.Acked, Member: 2, Ack: &wire.Ack{Identity: wire.Identity{Epoch: 1}, Stamp: wire.Stamp(1 << 62), Damaged: true}})
+	if l, _ := s.incompleteCopies(); l.Copies != 0b000111 || l.Intact != 0b111001 {
+		t.Errorf("incomplete %06b, intact %06b", l.Copies, l.Intact)
 	}
 }
 

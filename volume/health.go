@@ -123,8 +123,12 @@ func (g *group) incompleteCopies() (l metadata.Lack, out uint32) {
 		if s.ID.IsZero() || !s.Hydrated {
 			continue
 		}
+		bit := uint32(1) << slices.IndexFunc(r.cfg.Segments, func(o metadata.Segment) bool { return o.ID == s.ID })
 		if g.mu.machine.Member(quorum.Member(m)).Complete() {
-			l.Copies &^= 1 << slices.IndexFunc(r.cfg.Segments, func(o metadata.Segment) bool { return o.ID == s.ID })
+			l.Copies &^= bit
+		}
+		if g.mu.machine.Intact(quorum.Member(m)) {
+			l.Intact |= bit
 		}
 	}
 	return l, out

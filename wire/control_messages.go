@@ -93,7 +93,7 @@ func (m *Ping) Decode(meta []byte) error { return (*Join)(m).Decode(meta) }
 //	64  8  scl
 //	72  8  floor
 //	80  8  stamp      echoed
-//	88  1  state      bits: 0 damaged, 1 gap, 2 catching up, 3 full
+//	88  1  state      bits: 0 damaged, 1 gap, 2 catching up, 3 full, 4 critical
 //	89  7  (zero)
 type Ack struct {
 	Identity
@@ -111,6 +111,9 @@ type Ack struct {
 	CatchingUp bool
 	// Full means that the segment's disk is low on space and must be sent no more data.
 	Full bool
+	// Critical means that a full disk has only the space left that overwrites and trims need. It is
+	// sent only to gateways at DisksLevel.
+	Critical bool
 }
 
 func flag(v bool) byte {
@@ -127,7 +130,7 @@ func (m *Ack) Append(b []byte, tag Tag) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.SCL))
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Floor))
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Stamp))
-	state := flag(m.Damaged) | flag(m.Gap)<<1 | flag(m.CatchingUp)<<2 | flag(m.Full)<<3
+	state := flag(m.Damaged) | flag(m.Gap)<<1 | flag(m.CatchingUp)<<2 | flag(m.Full)<<3 | flag(m.Critical)<<4
 	b = append(b, state, 0, 0, 0, 0, 0, 0, 0)
 	return finish(b, start, 0)
 }
@@ -140,10 +143,11 @@ func (m *Ack) Decode(meta []byte) error {
 	m.Floor = block.LSN(d.u64())
 	m.Stamp = Stamp(d.u64())
 	state := d.u8()
-	if p := d.take(7); p != nil && [7]byte(p) != [7]byte{} || state > 15 {
+	if p := d.take(7); p != nil && [7]byte(p) != [7]byte{} || state > 31 {
 		d.fail("reserved bits are not zero")
 	}
 	m.Damaged, m.Gap, m.CatchingUp, m.Full = state&1 != 0, state&2 != 0, state&4 != 0, state&8 != 0
+	m.Critical = state&16 != 0
 	return d.end()
 }
 

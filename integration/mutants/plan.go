@@ -114,6 +114,8 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.ReachableNodeDeclaredLost: "./internal/repair -run ^TestH7",
 	mutant.MoveDegraded:              "./internal/repair -run ^TestH5",
 	mutant.RebuildReturnedCopy:       "./internal/repair -run ^TestH9",
+	mutant.TwoCopiesDiscarded:        "./internal/repair -run ^TestL9OneCopy",
+	mutant.MarginSpent:               "./volume/pg -run ^TestH47",
 	mutant.MoveToFullDisk:            "./internal/repair -run ^TestH30",
 	mutant.RebalanceOvershoots:       "./internal/repair -run ^TestH14",
 	mutant.DropReachableZone:         "./internal/repair -run ^TestH28",

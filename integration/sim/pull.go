@@ -379,7 +379,7 @@ func (r *replica) comparePosition(peer pull.Told) {
 		r.recoverEpoch()
 	}
 	r.applyProgress(r.core.Promised(), wire.Progress{Floor: v.Floor})
-	if v.UpTo == 0 || r.pulling() {
+	if v.UpTo == 0 || r.pulling() || r.n.full == 2 {
 		return
 	}
 	r.n.cl.Count.Gossips++

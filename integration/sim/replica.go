@@ -139,6 +139,7 @@ func (r *replica) sendAck(c *conn, generation uint32, to block.VolumeEpoch, stam
 	m.ack, m.refuse = r.core.Answer(to, segment.Log{
 		SCL: r.chain.SCL(), Floor: r.chain.Floor(), Head: r.chain.Head(), Unlinked: r.chain.Pending(), Member: r.disk.meta.Member, Full: r.n.full > 0,
 	}, stamp, r.pulling())
+	m.ack.Critical = r.n.full == 2
 	if cl.trace.enabled {
 		cl.tracef(r.group, "node %d acks to gateway %d: SCL %v, damaged %v, gap %v, fenced %v",
 			r.n.no, c.g.epoch, m.ack.SCL, m.ack.Damaged, m.ack.Gap, m.refuse != nil)

@@ -125,6 +125,8 @@ const (
 	DropReachableZone         Mutant = "drop-reachable-zone"          // groups drop a zone that is still reachable (H28)
 	WorkerTakesOver           Mutant = "worker-takes-over"            // a repair worker takes a volume from a gateway (H1)
 	MoveToFullDisk            Mutant = "move-to-full-disk"            // copies move to a disk that has no room for them (H30)
+	TwoCopiesDiscarded        Mutant = "two-copies-discarded"         // a copy is rebuilt in place although recovery does not count another (L9)
+	MarginSpent               Mutant = "margin-spent"                 // a critical disk is sent data like any full one (H47)
 	RebalanceOvershoots       Mutant = "rebalance-overshoots"         // rebalancing moves copies to disks that then become the fuller ones (H14)
 	GatewayKeepsCleanMark     Mutant = "gateway-keeps-clean-mark"     // a gateway's opening keeps the clean shutdown mark, as a repair worker's does
 )
@@ -421,7 +423,7 @@ func OfRepair() []Mutant {
 		MassOutageDeclaredLost, ReachableNodeDeclaredLost, MoveDegraded, RebuildReturnedCopy, DropReachableZone,
 		MoveToFullDisk, RebalanceOvershoots, WorkerTakesOver, GatewayKeepsCleanMark, WorkerUnfenced, HungLeaderServes,
 		MemberVersionIgnored, UsageSumsCopies, GrowPastMaxSize, TimeoutExpiresEarly, TrashByWallClock,
-		BurstWithoutCredit, QuotaUnchecked,
+		BurstWithoutCredit, QuotaUnchecked, TwoCopiesDiscarded, MarginSpent,
 	}
 }
 

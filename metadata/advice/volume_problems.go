@@ -17,6 +17,9 @@ import (
 type loss struct {
 	quorum                                        metadata.Quorum
 	unavailable, writesBlocked, noSpace, degraded int
+	// refused counts the groups among noSpace in which a write waits for room, so that trims wait too.
+	// unstored counts those among them in which no copy has that write.
+	refused, unstored int
 }
 
 // losses counts a volume's degraded groups. The first entry is for groups with the normal quorum.
@@ -29,6 +32,12 @@ func losses(vs metadata.VolumeStatus) []loss {
 		quorum[r.PG] = configured.Of(r.Copies)
 	}
 	lost, behind, full := groupsByLoss(vs)
+	waiting := make(map[block.PGIndex][]block.LSN)
+	for _, h := range worseOfReplacements(vs) {
+		if h.State == metadata.Full && h.Lag > 0 {
+			waiting[h.PG] = append(waiting[h.PG], h.SCL)
+		}
+	}
 	all := []loss{{quorum: configured}}
 	for pg, gone := range lost {
 		if slices.Contains(vs.Unopened, pg) {
@@ -43,15 +52,15 @@ func losses(vs metadata.VolumeStatus) []loss {
 			k = len(all)
 			all = append(all, loss{quorum: q})
 		}
-		all[k].count(gone, behind[pg], full[pg])
+		all[k].count(gone, behind[pg], full[pg], waiting[pg])
 	}
 	slices.SortFunc(all, func(a, b loss) int { return b.quorum.Copies - a.quorum.Copies })
 	return all
 }
 
 // count adds a group with the given numbers of copies that are unreachable, behind, and on full
-// disks.
-func (l *loss) count(gone, behind, full int) {
+// disks. waiting holds the SCLs of the full copies that lack records.
+func (l *loss) count(gone, behind, full int, waiting []block.LSN) {
 	spare := l.quorum.Copies - l.quorum.Write
 	switch {
 	case gone >= l.quorum.Copies:
@@ -60,6 +69,12 @@ func (l *loss) count(gone, behind, full int) {
 		l.writesBlocked++
 	case gone+behind+full > spare:
 		l.noSpace++
+		if gone+behind+len(waiting) > spare {
+			l.refused++
+		}
+		if len(waiting) == l.quorum.Copies && slices.Min(waiting) == slices.Max(waiting) {
+			l.unstored++
+		}
 	default:
 		l.degraded++
 	}
@@ -81,10 +96,7 @@ func (l *loss) problems(st metadata.Status, vs metadata.VolumeStatus) (all []met
 		all = append(all, severe(volumeProblem(metadata.ProblemVolumeWritesBlocked, name, what, unblockAdvice(st, vs))))
 	}
 	if l.noSpace > 0 {
-		what := fmt.Sprintf("fewer than %d of %d copies of %s have free space: writes fail with ENOSPC; reads and trims work",
-			q.Write, q.Copies, block.Counted(l.noSpace, "group"))
-		all = append(all, severe(volumeProblem(metadata.ProblemVolumeNoSpace, name, what,
-			"trim or delete data, or raise --capacity on the full nodes; writes then work again")))
+		all = append(all, l.noSpaceProblem(&vs.Volume))
 	}
 	if l.degraded > 0 {
 		advice := "no action needed if the nodes return: their copies catch up automatically; if a node is permanently lost, follow the advice for that node"
@@ -95,6 +107,22 @@ func (l *loss) problems(st metadata.Status, vs metadata.VolumeStatus) (all []met
 		all = append(all, volumeProblem(metadata.ProblemVolumeDegraded, name, what, advice))
 	}
 	return all
+}
+
+// noSpaceProblem reports the groups whose disks are full. Restarting the gateway discards a write that
+// no copy has. If some copy has it, the others must fetch it, or the group cannot even be opened.
+func (l *loss) noSpaceProblem(v *metadata.Volume) metadata.Problem {
+	works, advice := "reads and trims work", "trim or delete data, or raise --capacity on the full nodes; writes then work again"
+	if l.refused > 0 {
+		works = "reads work; in " + block.Counted(l.refused, "group") + ", trims wait behind a write that the disks have not accepted yet"
+		advice = "if this persists, delete other volumes, or raise --capacity on the full nodes"
+		if l.unstored == l.refused {
+			advice += "; or restart gateway " + string(v.Gateway) + ", which discards that write, and then trim"
+		}
+	}
+	what := fmt.Sprintf("fewer than %d of %d copies of %s have free space: writes fail with ENOSPC; %s",
+		l.quorum.Write, l.quorum.Copies, block.Counted(l.noSpace, "group"), works)
+	return severe(volumeProblem(metadata.ProblemVolumeNoSpace, v.Name, what, advice))
 }
 
 // reducedProblems reports, by zone, the groups that have dropped a zone (R29), and how the zone

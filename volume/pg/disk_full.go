@@ -3,13 +3,15 @@ package pg
 import (
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/volume/quorum"
 )
 
 // A segment reports a full disk before it has to refuse anything, and is then sent no more data. When
 // the members with room form no write quorum, a new write fails immediately and gets no LSN, unless it
 // overwrites existing data. Records that already have an LSN must still commit, so the full members are
-// then sent data too. Their disks keep a margin for that (protocol §2.9).
+// then sent data too. Their disks keep a margin for that (protocol §2.9). A disk that has spent part
+// of the margin reports that it is critical. The rest is for overwrites, and for the records ahead of a TRIM.
 //
 // A disk that was filled by other programs has no such margin. When so many disks have refused data for
 // NoSpaceTimeout that no write quorum is left, writes fail after that time instead of the full I/O
@@ -25,11 +27,46 @@ func (m *Machine) votes(pass func(*member) bool) quorum.Votes {
 	return v
 }
 
-// HasRoom reports whether the group accepts new data: the copies whose disks are not full,
-// reachable or not, are enough for a write quorum.
+// HasRoom reports whether the group accepts new data, because it can do without its full disks.
 func (m *Machine) HasRoom() bool {
-	full := m.votes(func(mb *member) bool { return mb.full })
-	return full == 0 || m.cfg.Quorum.Writes(m.votes(func(mb *member) bool { return !mb.full }))
+	return !m.dependsOn(m.votes(func(mb *member) bool { return mb.full }))
+}
+
+// HasMargin reports whether a group without room may still accept a little new data, because it can do
+// without its critical disks.
+func (m *Machine) HasMargin() bool {
+	return !m.dependsOn(m.votes(func(mb *member) bool { return mb.critical }))
+}
+
+// dependsOn reports whether writes depend on the given members for more than a short outage. Absent
+// members count as an alternative only if the given ones could not make up for them (H47): a group that
+// has lost its quorum is not out of space.
+func (m *Machine) dependsOn(short quorum.Votes) bool {
+	if short == 0 {
+		return false
+	}
+	q, others := m.cfg.Quorum, ^short&^m.votes(func(mb *member) bool { return mb.absent })
+	return !q.Writes(^short) || !q.Writes(others) && q.Writes(others|short&m.votes((*member).serving))
+}
+
+// streams reports whether member i is taking records as they are issued, if it has room for them.
+func (m *Machine) streams(i quorum.Member) bool {
+	return m.members[i].state == Streaming && !m.stalled(i)
+}
+
+// noteAbsent marks the members that have not streamed for half the I/O timeout, so that the records
+// that wait for them still have time to commit elsewhere. Time before awake does not count.
+func (m *Machine) noteAbsent(now, awake Time) {
+	for i := range m.members {
+		switch mb := &m.members[i]; {
+		case m.streams(quorum.Member(i)):
+			mb.absentSince, mb.absent = 0, false
+		case mb.absentSince == 0:
+			mb.absentSince = now
+		case now-max(mb.absentSince, awake) >= m.cfg.Hold/2:
+			mb.absent = true
+		}
+	}
 }
 
 // WantsRoom reports whether full disks are the reason why the group has no write quorum.
@@ -64,8 +101,24 @@ func (m *Machine) writeTimeout() Time {
 	return m.cfg.Hold
 }
 
+// acceptsData reports whether mb is sent records with payload, and told to catch up. A full member is
+// used as soon as the quorum needs it, and a critical one only as the last resort.
 func (m *Machine) acceptsData(now Time, mb *member) bool {
-	return now >= mb.noDataUntil && (!mb.full || !m.HasRoom())
+	switch {
+	case now < mb.noDataUntil:
+		return false
+	case !mb.full:
+		return true
+	case mb.critical && !mutant.On(mutant.MarginSpent):
+		return !m.HasMargin()
+	}
+	var roomy quorum.Votes
+	for k := range m.members {
+		if i := quorum.Member(k); m.streams(i) && !m.members[i].full {
+			roomy = roomy.Add(i)
+		}
+	}
+	return !m.cfg.Quorum.Writes(roomy)
 }
 
 func (m *Machine) lacksSpaceFor(r *Record) bool {

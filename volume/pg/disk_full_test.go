@@ -124,7 +124,7 @@ func TestB5WriteWaitsIfDownMembersHaveRoom(t *testing.T) {
 	w := newHarness(t)
 	w.open()
 	w.down(0, 1)
-	w.reportFull(at(1), 5)
+	w.reportCritical(at(1), 5)
 	if !w.m.HasRoom() || !w.m.WantsRoom() {
 		t.Fatalf("has room: %v, wants room: %v", w.m.HasRoom(), w.m.WantsRoom())
 	}
@@ -299,5 +299,106 @@ func TestB5NoSpaceToCreateSegments(t *testing.T) {
 	w.refuse(0, wire.Refuse{Kind: block.Unavailable, Message: "its disk has failed"})
 	if s := w.m.Member(0); s.State != Refusing {
 		t.Errorf("a member with a failed disk is shown as %v", s.State)
+	}
+}
+
+// reportCritical is like reportFull, for disks that have also used up their margin for new data.
+func (w *harness) reportCritical(scl block.LSN, members ...quorum.Member) {
+	for _, i := range members {
+		w.reply(i, wire.Ack{SCL: scl, Full: true, Critical: true})
+	}
+}
+
+// TestH47NeededFullCopyIsUsedAtOnce covers one full disk while a zone reboots. Writes go on without
+// a pause, and the full disk is spared again when the zone is back.
+func TestH47NeededFullCopyIsUsedAtOnce(t *testing.T) {
+	w := newHarness(t)
+	w.open()
+	w.reportFull(at(1), 5)
+	w.down(0, 1)
+	w.write(1)
+	w.trim()
+	w.collect()
+	w.wantSent(5, at(2), at(3))
+	w.ack(at(3), 2, 3, 4)
+	w.reportFull(at(3), 5)
+	w.wantDone(at(2), at(3))
+	w.up(0)
+	w.ack(at(1), 0)
+	w.forget()
+	w.write(1)
+	w.collect()
+	w.wantSent(5)
+}
+
+// TestH47AbsentCopyOffersNoRoom has three copies, one of them on a critical disk. Another stops taking
+// records. After half the I/O timeout, the waiting write and the trim behind it commit, and new data is refused.
+func TestH47AbsentCopyOffersNoRoom(t *testing.T) {
+	for name, fail := range map[string]func(*harness){
+		"down":        func(w *harness) { w.down(0) },
+		"failed disk": func(w *harness) { w.refuse(0, wire.Refuse{Kind: block.Unavailable, Message: "its disk has failed"}) },
+		"far behind":  func(w *harness) { w.up(0); w.reply(0, wire.Ack{SCL: old(5), Gap: true, CatchingUp: true}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newHarness(t, func(c *Config) {
+				c.Quorum.Segments, c.Quorum.Sets = c.Quorum.Segments[:3], []quorum.Set{{Members: allMembers[:3], Write: 2, Read: 2}}
+			})
+			w.openWith(0, 1, 2)
+			w.reportCritical(at(1), 2)
+			fail(w)
+			w.write(1)
+			w.trim()
+			w.collect()
+			w.ack(at(3), 1)
+			w.wait(hold/2 - time.Second)
+			w.reportCritical(at(1), 2)
+			if w.wantSent(2); !w.m.HasRoom() {
+				t.Fatal("a short outage causes ENOSPC")
+			}
+			w.wait(2 * time.Second)
+			w.reportCritical(at(1), 2)
+			w.wantSent(2, at(2), at(3))
+			w.reportCritical(at(3), 2)
+			w.wantDone(at(2), at(3))
+			if r := w.write(1); !r.Roomless || w.m.HasMargin() || !w.m.WantsRoom() {
+				t.Fatal("new data is accepted")
+			}
+			w.up(0)
+			if w.ack(at(3), 0); !w.m.HasRoom() {
+				t.Fatal("the copy is back, and offers no room")
+			}
+		})
+	}
+}
+
+// TestH47LostQuorumIsNotLackOfSpace checks that writes keep waiting if the full copy would not
+// complete a write quorum either.
+func TestH47LostQuorumIsNotLackOfSpace(t *testing.T) {
+	w := newHarness(t)
+	w.open()
+	w.reportFull(at(1), 5)
+	w.down(0, 1, 2)
+	w.wait(hold)
+	if !w.m.HasRoom() || w.m.WantsRoom() {
+		t.Errorf("has room: %v, wants room: %v", w.m.HasRoom(), w.m.WantsRoom())
+	}
+}
+
+// TestH47CriticalCopyIsTheLastResort checks that on full disks a critical one gets no data while the
+// others form a write quorum. Once it is needed, it gets the records that have an LSN.
+func TestH47CriticalCopyIsTheLastResort(t *testing.T) {
+	w := newHarness(t)
+	w.open()
+	w.reportFull(at(1), 0, 1, 2, 3)
+	w.reportCritical(at(1), 4, 5)
+	w.step(Input{Kind: Issue, Record: &Record{Record: write(block.Size).Record, Over: true}})
+	w.collect()
+	w.wantSent(3, at(2))
+	if w.wantSent(5); !w.m.HasMargin() {
+		t.Fatal("four copies have a margin")
+	}
+	w.reportCritical(at(1), 3, 5)
+	if w.wantSent(5, at(2)); w.m.HasMargin() {
+		t.Fatal("three copies with a margin are enough")
 	}
 }

@@ -45,6 +45,11 @@ type member struct {
 	// down. noDataUntil is the time until which the member is sent no data at all.
 	full        bool
 	noDataUntil Time
+	critical    bool // it is full, and has no margin left for new data
+	// absentSince is the time since which the member has not been streaming, or 0. After half the I/O
+	// timeout it is absent, and offers no room (H47).
+	absentSince Time
+	absent      bool
 	// noSpaceSince is the time since which the member has refused data for lack of space without
 	// making progress, or 0.
 	noSpaceSince Time
@@ -114,6 +119,7 @@ func (m *Machine) acked(now Time, i quorum.Member, a *wire.Ack) {
 		mb.scl = a.SCL // a Join may lower it: a damaged disk may have lost records
 	}
 	mb.damaged, mb.full = a.Damaged || mb.rolledBack, a.Full
+	mb.critical = a.Full && a.Critical
 	m.fenced = m.fenced.Add(i)
 	switch m.phase {
 	case Fencing:
@@ -127,6 +133,9 @@ func (m *Machine) acked(now Time, i quorum.Member, a *wire.Ack) {
 		}
 		m.advance(now)
 		m.noteInstalled(i, a)
+	}
+	if mb.state == Streaming { // an idle group gets no tick that would notice
+		mb.absentSince, mb.absent = 0, false
 	}
 }
 
@@ -187,6 +196,13 @@ func (m *Machine) Member(i quorum.Member) MemberStatus {
 		s.LagRecords = m.ring.len() - k
 	}
 	return s
+}
+
+// Intact reports whether member i is connected and undamaged. Recovery then counts its log, however
+// far behind it is.
+func (m *Machine) Intact(i quorum.Member) bool {
+	mb := &m.members[i]
+	return mb.serving() && !mb.damaged && !m.stalled(i)
 }
 
 func (m *Machine) down(i quorum.Member) {

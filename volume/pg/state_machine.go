@@ -393,6 +393,7 @@ func (m *Machine) Step(now Time, in Input) *Effects {
 		if in.Hold != 0 {
 			m.cfg.Hold = in.Hold
 		}
+		m.noteAbsent(now, in.Awake)
 		m.tick(now)
 	case Reconfigure:
 		m.reconfigure(now, in.Config)
