@@ -1,6 +1,7 @@
 package repair_test
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -16,7 +17,8 @@ import (
 
 // cluster is a committed state, together with what its leader hears from nodes and gateways.
 type cluster struct {
-	cutOff bool // the gateway does not renew its lease
+	cutOff bool   // the gateway does not renew its lease
+	level  uint32 // if not 0, the newest cluster version that the daemons support
 
 	tb      testing.TB
 	s       *state.State
@@ -57,6 +59,11 @@ var volume = block.VolumeID(id(1))
 // newCluster returns a cluster with an open volume, and inZone nodes in each of three zones. The
 // nodes are named a1, b1, c1, a2 and so on.
 func newCluster(tb testing.TB, inZone int) *cluster {
+	return newClusterFor(tb, inZone, metadata.Quorum{Copies: 6, Write: 4, Read: 3})
+}
+
+// newClusterFor is like newCluster, for a volume with the given quorum.
+func newClusterFor(tb testing.TB, inZone int, q metadata.Quorum) *cluster {
 	c := &cluster{
 		tb: tb, s: state.New(), ids: 1000, down: map[block.NodeID]time.Duration{}, failed: map[block.NodeID]bool{}, flush: map[block.NodeID]time.Duration{},
 		lacking: map[block.PGIndex]metadata.Lack{}, now: time.Hour, each: block.TiB, rules: repair.Rules{RepairAfter: 10 * time.Minute},
@@ -64,7 +71,8 @@ func newCluster(tb testing.TB, inZone int) *cluster {
 	c.ok(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: id(1), Level: state.Version}}})
 	c.join(0, 3*inZone)
 	c.ok(&pb.Command{Body: &pb.Command_CreateVolume{CreateVolume: &pb.CreateVolume{
-		Id: volume[:], Name: "v", Size: uint64(20000 * block.MiB), PgSize: uint64(block.MiB), Copies: 6, WriteQuorum: 4, ReadQuorum: 3, CreatedNs: 1,
+		Id: volume[:], Name: "v", Size: uint64(20000 * block.MiB), PgSize: uint64(block.MiB), CreatedNs: 1,
+		Copies: uint32(q.Copies), WriteQuorum: uint32(q.Write), ReadQuorum: uint32(q.Read),
 	}}})
 	c.ok(&pb.Command{Body: &pb.Command_OpenVolume{OpenVolume: &pb.OpenVolume{Id: volume[:], Gateway: "g"}}})
 	c.ok(&pb.Command{Body: &pb.Command_OpenDone{OpenDone: &pb.OpenDone{Id: volume[:], Epoch: 1}}})
@@ -149,6 +157,7 @@ func (c *cluster) nodes() []metadata.Node {
 		n := &all[i]
 		since, silent := c.down[n.ID]
 		n.Up, n.Heard, n.Health.Flush = !silent, true, c.flush[n.ID]
+		n.Level = cmp.Or(c.level, state.Version)
 		n.Health.Pulls.Left, n.Health.Pulls.Leaves = c.pulls[n.ID], c.pulled
 		if has(c.full, n.ID) {
 			n.Health.Fullness = metadata.DiskFull

@@ -58,8 +58,8 @@ func (r *round) reviewNodes() {
 		case n.GivenUp, !m.unusable, n.Maintenance > 0, n.Copies() == 0:
 		default:
 			f := metadata.Repair{Node: n.ID, Copies: n.Copies(), Kept: true}
-			if f.Why = r.commonCause(n, m); f.Why != "" {
-				f.Obstacle = metadata.ObstacleCommonCause
+			if why := r.commonCause(n, m); why.text != "" {
+				f.Why, f.Obstacle = why.text, why.code
 			} else if f.Why, f.In = r.holdReason(n, m); f.Why == "" && f.In == 0 {
 				r.plan.GiveUp = append(r.plan.GiveUp, n.ID)
 				continue
@@ -83,7 +83,8 @@ func (r *round) holdReason(n *metadata.Node, m *nodeHistory) (why string, left t
 	if left = r.rules.RepairAfter - min(m.downtime(r.now, r.w.times().Falls), r.now-m.activatedAt); left > 0 {
 		return "", left
 	}
-	if !n.Up && m.missed <= r.now-r.w.reportTTL() {
+	// A node whose address another has taken cannot be probed, which counts as a failed probe (H46).
+	if !n.Up && n.Address != "" && m.missed <= r.now-r.w.reportTTL() {
 		return "no other daemon has confirmed that it is unreachable", 0
 	}
 	return "", 0
@@ -110,11 +111,13 @@ func (r *round) correlatedFor(with, m *nodeHistory) (left time.Duration) {
 }
 
 // commonCause returns an explanation if a node failed together with so many others that a common cause
-// is likely, such as the network, power or a resource limit (H6). Otherwise it returns "".
-func (r *round) commonCause(n *metadata.Node, m *nodeHistory) string {
+// is likely, such as the network, power or a resource limit (H6). Otherwise it returns the zero reason.
+// The only node of a zone is kept too, but what it needs is a second node there (H46).
+func (r *round) commonCause(n *metadata.Node, m *nodeHistory) reason {
 	if mutant.On(mutant.MassOutageDeclaredLost) {
-		return ""
+		return reason{}
 	}
+	alone := true
 	all, failed := make(map[machine]bool), make(map[machine]time.Duration)
 	zone := time.Duration(forever) // how much longer the whole zone counts as having failed together
 	for i := range r.nodes {
@@ -124,19 +127,22 @@ func (r *round) commonCause(n *metadata.Node, m *nodeHistory) string {
 			failed[machineOf(o)] = max(failed[machineOf(o)], left)
 		}
 		if o.Zone == n.Zone {
-			zone = min(zone, left)
+			zone, alone = min(zone, left), alone && o.ID == n.ID
 		}
 	}
 	tolerated := max(maxIndependentFailures, len(all)/machinesPerFailure) // this many may fail together without a common cause
 	switch {
-	case zone > 0:
-		return fmt.Sprintf("all nodes of zone %s failed together, which suggests a common cause (network, power)%s", n.Zone, resumeClause(zone))
+	case alone && len(failed) <= tolerated:
+		return noNodeIn(n.Zone)
+	case zone > 0 && !alone:
+		return reason{fmt.Sprintf("all nodes of zone %s failed together, which suggests a common cause (network, power)%s", n.Zone, resumeClause(zone)),
+			metadata.ObstacleCommonCause}
 	case len(failed) <= tolerated:
-		return ""
+		return reason{}
 	}
 	few := slices.Sorted(maps.Values(failed))[len(failed)-tolerated-1] // time until so few machines count as failed that no common cause is assumed
-	return fmt.Sprintf("%d of %d machines failed together, which suggests a common cause (network, power, a resource limit)%s",
-		len(failed), len(all), resumeClause(few))
+	return reason{fmt.Sprintf("%d of %d machines failed together, which suggests a common cause (network, power, a resource limit)%s",
+		len(failed), len(all), resumeClause(few)), metadata.ObstacleCommonCause}
 }
 
 // resumeClause returns the end of the message about a node that failed together with many other

@@ -49,6 +49,7 @@ func fitsBelow(to *disk, size, upTo block.ByteCount) bool {
 
 // relieveFullDisks moves copies off disks that are too full (H30).
 func (r *round) relieveFullDisks() {
+	r.reviewRebuilds()
 	var over []*metadata.Node
 	for i := range r.nodes {
 		if n := &r.nodes[i]; n.State == metadata.NodeActive && !r.w.history(n.ID).unusable && n.Copies() > 0 &&
@@ -59,6 +60,7 @@ func (r *round) relieveFullDisks() {
 	if len(over) == 0 {
 		return
 	}
+	r.completeSizes = make(map[block.VolumeID]float64)
 	var s *mover
 	if !r.rules.MovesPaused {
 		s = r.runMover(mover{
@@ -104,30 +106,51 @@ type Rebuild struct {
 	Segment block.SegmentID
 }
 
-// bloat is how many more bytes a volume's copies hold on one node than its average copy holds.
+// bloat is how many more bytes a volume's copies hold on one node than its complete copies hold.
 type bloat struct {
 	v       *Volume
 	perCopy float64
+}
+
+// completeSize estimates the size of a complete copy of v, from the copies that are not on full disks.
+func (r *round) completeSize(v *Volume) float64 {
+	if size, known := r.completeSizes[v.ID]; known {
+		return size
+	}
+	bytes, copies := float64(*v.Used)*float64(v.Quorum.Copies), v.PGs*v.Quorum.Copies
+	for _, d := range r.disks().all {
+		if isFull(d.node) {
+			b, c := r.w.Usage(v.ID, d.node.ID)
+			bytes, copies = bytes-float64(b), copies-c
+		}
+	}
+	size := float64(r.disks().copySize[v.ID])
+	if copies > 0 {
+		size = max(bytes, 0) / float64(copies)
+	}
+	r.completeSizes[v.ID] = size
+	return size
 }
 
 // bloated returns the volumes whose copies on node n are larger than elsewhere, as after missed
 // TRIMs, the worst first. Rebuilding such a copy on n frees space. The result is empty if n would
 // stay too full even with all these copies shrunk, because n's daemon would refuse the new copy.
 func (r *round) bloated(n *metadata.Node) (all []bloat) {
-	d, total := r.disks(), 0.0
+	total := 0.0
 	for i := range r.volumes {
 		v := &r.volumes[i]
 		bytes, copies := r.w.Usage(v.ID, n.ID)
 		if copies == 0 || v.Deleting || v.Used == nil {
 			continue
 		}
-		excess := float64(bytes) - float64(copies)*float64(d.copySize[v.ID])
+		excess := float64(bytes) - float64(copies)*r.completeSize(v)
 		if total += excess; excess > 0 && v.Quorum.Bears() {
 			all = append(all, bloat{v, excess / float64(copies)})
 		}
 	}
 	after := *n
-	if shrink(&after, max(total, 0)); placement.Full(after) {
+	after.Health.Fullness = metadata.NearlyFull // unless it stays above lastResortPercent
+	if shrink(&after, max(total, 0)); !placement.TakesReplacements(after) || fillPercent(&after) > lastResortPercent {
 		return nil
 	}
 	slices.SortStableFunc(all, func(a, b bloat) int { return cmp.Compare(b.perCopy, a.perCopy) })
@@ -144,24 +167,81 @@ func (r *round) rebuildStale(n *metadata.Node) bool {
 	if len(m.rebuilt) > 0 && (r.now-m.rebuiltAt < 2*r.w.times().Fresh || n.Departed > n.Trashed) {
 		return true // the last rebuild's effect has yet to be reported
 	}
-	marks := r.committed.Mark(func(id block.NodeID) bool { return id == n.ID }, nil)
+	ahead := r.w.rebuilding
+	if at := slices.Index(ahead, n.ID); at >= 0 {
+		ahead = ahead[:at]
+	}
+	marks, waits := r.committed.Mark(func(id block.NodeID) bool { return id == n.ID }, nil), false
 	for _, b := range r.bloated(n) {
 		if b.v.Idle {
 			r.wantWorker(b.v)
 			continue
 		}
 		for a := range r.groups.affected(b.v.ID, marks) {
-			id := groupID{b.v.ID, a.PG}
-			if a.Reduced || b.v.Lacking[a.PG].Copies != a.Marked || slices.Contains(m.rebuilt, id) || r.plan.Orders() >= maxOrders {
+			id, lacking := groupID{b.v.ID, a.PG}, b.v.Lacking[a.PG].Copies
+			if a.Reduced || lacking&a.Marked == 0 || slices.Contains(m.rebuilt, id) || r.plan.Orders() >= maxOrders {
 				continue
 			}
 			pg, ok := r.changeable(b.v, a.PG)
-			if o := r.groupHealth(b.v, &pg); ok && o.reported && o.complete == allOf(&pg)&^copySet(a.Marked) && r.memberInMaintenance(&pg, "") == "" {
-				r.plan.Rebuild = append(r.plan.Rebuild, Rebuild{b.v.Volume, pg, pg.Segments[bits.TrailingZeros32(a.Marked)].ID})
+			at := bits.TrailingZeros32(a.Marked)
+			switch {
+			case !ok:
+			case onAny(&pg, copySet(lacking), ahead):
+				waits = true
+			case r.mayDiscard(b.v, &pg, at):
+				r.plan.Rebuild = append(r.plan.Rebuild, Rebuild{b.v.Volume, pg, pg.Segments[at].ID})
 				m.rebuilt, m.rebuiltAt = append(m.rebuilt, id), r.now
+				if len(ahead) == len(r.w.rebuilding) {
+					r.w.rebuilding = append(r.w.rebuilding, n.ID)
+				}
 				return true
 			}
 		}
 	}
+	return waits
+}
+
+// onAny reports whether one of the given copies of a group is on one of the nodes.
+func onAny(pg *metadata.PGConfig, copies copySet, nodes []block.NodeID) bool {
+	for i, s := range pg.Segments {
+		if copies.has(i) && slices.Contains(nodes, s.Node) {
+			return true
+		}
+	}
 	return false
+}
+
+// mayDiscard reports whether the copy pg.Segments[at] may be replaced with an empty one. A write
+// quorum of the others must be complete, and recovery must count all of them. It counts a lagging copy,
+// but not an empty successor, so with two successors the loss of a zone would leave no read quorum.
+func (r *round) mayDiscard(v *Volume, pg *metadata.PGConfig, at int) bool {
+	o, others := r.groupHealth(v, pg), allOf(pg)&^(1<<at)
+	counted := o.complete | o.usable&copySet(v.Lacking[pg.Index].Intact)
+	return o.reported && (o.complete&others).count() >= v.Quorum.Of(len(pg.Segments)).Write &&
+		(others&^counted == 0 || mutant.On(mutant.TwoCopiesDiscarded)) && r.memberInMaintenance(pg, "") == ""
+}
+
+// reviewRebuilds forgets the disks that have finished rebuilding copies in place, or have begun none
+// for Times.Patience.
+func (r *round) reviewRebuilds() {
+	r.w.rebuilding = slices.DeleteFunc(r.w.rebuilding, func(id block.NodeID) bool {
+		n := r.byID[id]
+		if n == nil {
+			return true
+		}
+		rebuilt := r.w.history(id).rebuilt
+		return len(rebuilt) == 0 || !isFull(n) && !slices.ContainsFunc(rebuilt, func(g groupID) bool { return r.incompleteOn(g, id) })
+	})
+}
+
+// incompleteOn reports whether the volume of a group is open, and the group's copy on a node is not known
+// to be complete.
+func (r *round) incompleteOn(g groupID, node block.NodeID) bool {
+	i := slices.IndexFunc(r.volumes, func(v Volume) bool { return v.ID == g.volume })
+	pg, placed, err := r.committed.Group(g.volume, g.pg)
+	if i < 0 || err != nil || !placed || !r.volumes[i].Told {
+		return false
+	}
+	lacking, known := r.volumes[i].incompleteCopies(&pg)
+	return !known || onAny(&pg, copySet(lacking), []block.NodeID{node})
 }

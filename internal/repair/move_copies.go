@@ -204,7 +204,7 @@ func (s *mover) group(v *Volume, i block.PGIndex) bool {
 		if !s.ready[c.Node] {
 			continue
 		}
-		if lacking != 0 && (!s.allowIncomplete || lacking != 1<<k) { // H5
+		if lacking != 0 && (!s.allowIncomplete || !r.mayMoveIncomplete(v, &pg, k, copySet(lacking))) { // H5
 			s.wait()
 			continue
 		}
@@ -227,6 +227,17 @@ func (s *mover) group(v *Volume, i block.PGIndex) bool {
 	to.Will, to.Comes = to.Will+size, to.Comes+size
 	s.refresh()
 	return true
+}
+
+// mayMoveIncomplete reports whether the incomplete copy pg.Segments[at] may move (H30). It does not wait
+// for other copies on full disks, which cannot catch up, as long as a write quorum is complete.
+func (r *round) mayMoveIncomplete(v *Volume, pg *metadata.PGConfig, at int, lacking copySet) bool {
+	for i, s := range pg.Segments {
+		if n := r.byID[s.Node]; i != at && lacking.has(i) && (n == nil || !isFull(n)) {
+			return false
+		}
+	}
+	return lacking == 1<<at || lacking.has(at) && len(pg.Segments)-lacking.count() >= v.Quorum.Of(len(pg.Segments)).Write
 }
 
 // target returns the emptiest disk that can receive the copy now, or nil.

@@ -38,6 +38,10 @@ type Watch struct {
 	// group, when an attempt to add a dropped zone back was last canceled.
 	changes  map[groupID]progress
 	canceled map[groupID]time.Duration
+	// rebuilding lists the disks that are rebuilding copies in place, in the order in which they began. In
+	// the groups that they share, each waits for the earlier ones. Otherwise each could be left full, with
+	// empty copies that keep the other from discarding its own (L9).
+	rebuilding []block.NodeID
 }
 
 // Times are the intervals that a Watch uses. Simulations use shorter ones.

@@ -117,6 +117,9 @@ type round struct {
 	wanted            map[block.VolumeID]bool // the volumes in plan.Idle
 	cachedDisks       *disks                  // nil until first used
 	takers            *placement.Takers       // nil until first used
+	lastTakers        *placement.Takers       // the same, with the disks above place-up-to
+
+	completeSizes map[block.VolumeID]float64 // caches completeSize
 }
 
 // Round runs one planning pass, and returns the repairs and moves to begin now. nodes and volumes

@@ -69,7 +69,7 @@ func TestL9StaleCopyOnAFullDiskIsRebuilt(t *testing.T) {
 		"nothing":                   nil,
 		"another copy is down":      func(c *cluster) { c.fail("b1") },
 		"another disk has room":     func(c *cluster) { c.register("a3", "ma3") },
-		"its peers hold as much":    func(c *cluster) { c.each, c.other["a1"] = 40*block.TiB, 10*block.TiB },
+		"its peers hold as much":    func(c *cluster) { c.each, c.other["a1"] = 45*block.TiB, 0 },
 		"repair is paused":          func(c *cluster) { c.rules.RepairPaused = true },
 		"the disk still takes data": func(c *cluster) { c.full = nil },
 	} {

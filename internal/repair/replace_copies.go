@@ -243,6 +243,10 @@ func (r *round) safeToReplace(v *Volume, pg *metadata.PGConfig, at int, lacking 
 // applies only if no disk could take the copy and still have room for new groups (H30).
 const maxRebuildPercent = warnPercent
 
+// lastResortPercent is that limit for a lost copy that has nowhere else to go, and for a copy that
+// is rebuilt in place. It is just below the level at which a disk refuses data (H46).
+const lastResortPercent = refusePercent - 1
+
 // canReceive reports whether a node may receive copies at all.
 func (r *round) canReceive(n *metadata.Node) bool {
 	m := r.w.history(n.ID)
@@ -262,10 +266,9 @@ func (r *round) steady(id block.NodeID) bool {
 // candidates at all, it also returns the reason.
 func (r *round) target(v *Volume, from *metadata.Node, pg *metadata.PGConfig, leaving metadata.Segment, rng *prng) (to block.NodeID, why reason) {
 	if r.takers == nil {
-		r.takers = placement.NewTakers(r.nodes, r.canReceive)
+		r.takers, r.lastTakers = placement.NewTakers(r.nodes, r.canReceive), placement.NewLastTakers(r.nodes, r.canReceive)
 	}
-	pick := func(pass func(block.NodeID) bool) (block.NodeID, bool) {
-		takers := r.takers.Where(pass)
+	pick := func(takers *placement.Takers) (block.NodeID, bool) {
 		to, ok := takers.For(*pg, leaving.ID, from.Successor, rng.intN)
 		if !ok && from.Anywhere {
 			return takers.Elsewhere(*pg, leaving.ID, rng.intN)
@@ -273,14 +276,25 @@ func (r *round) target(v *Volume, from *metadata.Node, pg *metadata.PGConfig, le
 		return to, ok
 	}
 	d := r.disks()
-	fits := func(id block.NodeID) bool {
-		return d.byNode[id] != nil && fitsBelow(d.byNode[id], d.copySize[v.ID], maxRebuildPercent)
+	below := func(percent block.ByteCount) func(block.NodeID) bool {
+		return func(id block.NodeID) bool {
+			return d.byNode[id] != nil && fitsBelow(d.byNode[id], d.copySize[v.ID], percent)
+		}
 	}
+	fits := below(maxRebuildPercent)
 	steady := func(id block.NodeID) bool { return fits(id) && r.steady(id) }
 	roomy := func(id block.NodeID) bool { return steady(id) && hasRoom(d.byNode[id], d.copySize[v.ID]) }
-	for _, choice := range []func(block.NodeID) bool{roomy, steady, fits} {
-		if _, exists := pick(choice); exists {
-			to, _ = pick(func(id block.NodeID) bool { return choice(id) && r.joining[id] < maxJoining })
+	type choice struct {
+		takers *placement.Takers
+		pass   func(block.NodeID) bool
+	}
+	choices := []choice{{r.takers, roomy}, {r.takers, steady}, {r.takers, fits}}
+	if r.w.history(from.ID).unusable {
+		choices = append(choices, choice{r.lastTakers, fits}, choice{r.lastTakers, below(lastResortPercent)})
+	}
+	for _, c := range choices {
+		if _, exists := pick(c.takers.Where(c.pass)); exists {
+			to, _ = pick(c.takers.Where(func(id block.NodeID) bool { return c.pass(id) && r.joining[id] < maxJoining }))
 			return to, reason{}
 		}
 	}
@@ -291,7 +305,11 @@ func (r *round) target(v *Volume, from *metadata.Node, pg *metadata.PGConfig, le
 		return "", reason{text: fmt.Sprintf("node %s was chosen to receive the copies, but %s; to let any node receive them, run: `sextant node replace %s`",
 			from.Successor, r.refusal(from.Successor, pg), from.ID)}
 	}
-	return "", reason{"no other node in zone " + string(leaving.Zone) + " can take copies now: add one there", metadata.ObstacleNoTarget}
+	return "", noNodeIn(leaving.Zone)
+}
+
+func noNodeIn(zone block.Zone) reason {
+	return reason{"no other node in zone " + string(zone) + " can take copies now: add one there", metadata.ObstacleNoTarget}
 }
 
 // noTarget returns why no node can take a copy, or the zero reason if one can.

@@ -7,7 +7,9 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/repair"
+	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
+	"github.com/sextantdisk/sextant/metadata/state"
 )
 
 // TestNoSpareNodeIsReportedAtOnce checks that the operator learns that a zone needs another node while
@@ -101,5 +103,77 @@ func TestActivationRestartsTheTimer(t *testing.T) {
 	c.pass(time.Minute, nil)
 	if n, err := c.s.Node("a1"); err != nil || !n.GivenUp {
 		t.Errorf("a1 stays down, and is %+v", n)
+	}
+}
+
+// threeDisks returns a cluster with one disk in each zone, and a volume of three copies and 41 groups.
+func threeDisks(t *testing.T) *cluster {
+	c := newClusterFor(t, 1, metadata.Quorum{Copies: 3, Write: 2, Read: 2})
+	for range 41 {
+		c.place("a1", "b1", "c1")
+	}
+	c.each, c.other = 2*block.TiB, map[block.NodeID]block.ByteCount{}
+	return c
+}
+
+// TestH46NewDiskTakesAllCopies replaces one of three disks that are 82 % full with one of the same size.
+// A daemon that would refuse copies above place-up-to gets none there.
+func TestH46NewDiskTakesAllCopies(t *testing.T) {
+	for level, want := range map[uint32]int{8: 41, 7: 38} {
+		c := threeDisks(t)
+		c.fail("a1")
+		c.register("a2", "ma2")
+		c.level = level
+		c.ok(declaredLost(false, []block.NodeID{"a1"}))
+		if c.pass(time.Minute, func(repair.Plan) { c.finish() }); c.on("a2") != want {
+			t.Errorf("the new disk, at level %d, has %d copies: %+v", level, c.on("a2"), c.plan().Findings)
+		}
+	}
+}
+
+// TestH46OnlyLostCopiesFillADisk checks that a drain does not use the last resort.
+func TestH46OnlyLostCopiesFillADisk(t *testing.T) {
+	c := threeDisks(t)
+	c.register("a2", "ma2")
+	c.drain("a1")
+	if c.pass(time.Minute, func(repair.Plan) { c.finish() }); c.on("a2") != 38 {
+		t.Errorf("the new disk has %d copies", c.on("a2"))
+	}
+}
+
+// TestH46TakenAddressConfirmsTheLoss starts the new daemon on the old one's address, so that nothing
+// can probe the old node.
+func TestH46TakenAddressConfirmsTheLoss(t *testing.T) {
+	c := threeDisks(t)
+	c.fail("a1")
+	c.ok(&pb.Command{Body: &pb.Command_RegisterNode{RegisterNode: &pb.RegisterNode{
+		Node: "a2", Zone: "a", Address: c.nodes()[0].Address, Disk: id(7), Boot: 1, Capacity: uint64(100 * block.TiB), Session: id(7), Level: state.Version,
+	}}})
+	for _, lost := range []bool{false, true} {
+		if p := c.round(); has(p.GiveUp, "a1") != lost {
+			t.Errorf("after %v: %+v", c.now-c.down["a1"], p)
+		}
+		c.now += c.rules.RepairAfter
+	}
+}
+
+// TestH46OnlyDiskOfAZone checks that the operator is told to add a disk, and that this starts the rebuild.
+func TestH46OnlyDiskOfAZone(t *testing.T) {
+	c := threeDisks(t)
+	c.fail("a1")
+	c.pass(11*time.Minute, nil)
+	if f := c.plan().Findings; len(f) == 0 || f[0].Obstacle != metadata.ObstacleNoTarget || !strings.Contains(f[0].Why, "add one there") {
+		t.Errorf("%+v", f)
+	}
+	c.register("a2", "ma2")
+	if c.pass(5*time.Second, nil); c.on("a2") == 0 {
+		t.Errorf("the new disk gets no copies: %+v", c.plan().Findings)
+	}
+}
+
+// TestH46DetachedCloneIsRepaired checks that a volume that needs its origin gets a repair worker.
+func TestH46DetachedCloneIsRepaired(t *testing.T) {
+	if v := (&metadata.Volume{State: metadata.Closed, Origin: &metadata.Origin{}}); !v.Origin.Needed() || !repair.MayRepair(v, repair.Writer{}) {
+		t.Error("it is never repaired")
 	}
 }

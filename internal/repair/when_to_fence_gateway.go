@@ -84,7 +84,7 @@ func UseOf(v *metadata.Volume, w Writer) Use {
 // MayRepair reports whether a repair worker may open the volume to change its groups (H1, L13).
 func MayRepair(v *metadata.Volume, w Writer) bool {
 	switch {
-	case v.Gone(), v.Origin.Needed(), w.Opening:
+	case v.Gone(), w.Opening:
 		return false
 	case w.Serving(v) && !mutant.On(mutant.WorkerFencesWriter):
 		return false

@@ -48,6 +48,15 @@ func Full(n metadata.Node) bool {
 		n.Health.Fullness >= metadata.NoNewSegments // its daemon would refuse them, perhaps for lack of memory
 }
 
+// replacementsLevel is the first cluster version whose daemons create replacement copies above place-up-to.
+const replacementsLevel = 8
+
+// TakesReplacements reports whether a node's daemon would create a copy that replaces another one,
+// even if it has no room for new groups (H46).
+func TakesReplacements(n metadata.Node) bool {
+	return !Full(n) || n.Level >= replacementsLevel && n.Capacity > 0 && n.Health.Fullness < metadata.DiskFull
+}
+
 // eligible reports whether a node may be chosen, if only as a last resort.
 func eligible(n metadata.Node) bool {
 	why := unusable(n)

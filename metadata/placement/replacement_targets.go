@@ -19,8 +19,17 @@ type Takers struct {
 
 // NewTakers returns the nodes that can take copies and that satisfy pass.
 func NewTakers(nodes []metadata.Node, pass func(*metadata.Node) bool) *Takers {
+	return newTakers(nodes, func(n metadata.Node) bool { return unusable(n) == "" && pass(&n) })
+}
+
+// NewLastTakers is like NewTakers, but includes the nodes that have room only for replacements (H46).
+func NewLastTakers(nodes []metadata.Node, pass func(*metadata.Node) bool) *Takers {
+	return newTakers(nodes, func(n metadata.Node) bool { return active(n) && n.Usable() && TakesReplacements(n) && pass(&n) })
+}
+
+func newTakers(nodes []metadata.Node, takes func(metadata.Node) bool) *Takers {
 	t := &Takers{at: make(map[block.NodeID]place, len(nodes))}
-	t.zones = byZone(nodes, func(n metadata.Node) bool { return unusable(n) == "" && pass(&n) })
+	t.zones = byZone(nodes, takes)
 	for i := range nodes {
 		t.at[nodes[i].ID] = place{nodes[i].Zone, machineOf(&nodes[i])}
 	}

@@ -167,8 +167,8 @@ func TestU4ConfirmationSurvivesTheLeader(t *testing.T) {
 func TestU4WhichVolumesAreFenced(t *testing.T) {
 	v := &metadata.Volume{Epoch: 1, State: metadata.Open, Access: &metadata.Access{Number: 1, Epoch: 1}, Origin: &metadata.Origin{}}
 	silent, gone := repair.Writer{Silent: metadata.LeaseFor}, repair.Writer{Silent: repair.GoneFor}
-	if !repair.MayFence(v, silent, state.RevocationLevel) || repair.MayRepair(v, gone) {
-		t.Error("a volume with an origin must be fenced, and not repaired")
+	if !repair.MayFence(v, silent, state.RevocationLevel) || repair.MayRepair(v, silent) {
+		t.Error("a volume with an origin must be fenced before it may be repaired")
 	}
 	if old := uint32(state.RevocationLevel - 1); repair.MayFence(v, silent, old) || !repair.MayFence(v, gone, old) {
 		t.Error("at an earlier level a gateway must be fenced after a minute")

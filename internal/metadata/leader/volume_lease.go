@@ -381,8 +381,8 @@ func (ld *Leader) admitWorker(v *metadata.Volume, level uint32) error {
 	w := ld.mem.writer(v)
 	// A repair worker older than cluster version RevocationLevel cannot open a volume that is still
 	// being restored from the backup, and would waste a volume epoch trying.
-	canFence := level >= state.RevocationLevel || !v.Origin.Needed()
-	if repair.MayRepair(v, w) || canFence && repair.MayFence(v, w, ld.fsm.Level()) {
+	canOpen := level >= state.RevocationLevel || !v.Origin.Needed()
+	if canOpen && (repair.MayRepair(v, w) || repair.MayFence(v, w, ld.fsm.Level())) {
 		return nil
 	}
 	return block.Errorf(block.Held, "volume %s is in use, so its gateway repairs it", v.Name)
