@@ -163,7 +163,11 @@ func (t *scrub) run(limit block.ByteCount) error {
 			st, err = rd.decode(t.at)
 		}
 		if err == nil && st == format.FrameGood {
+			if end := rd.frame.End(); (end - from).Bytes() >= limit {
+				rd.size = end // the next step would read again what is read ahead of this batch
+			}
 			err = t.batch(rd)
+			rd.size = t.end
 			if err == nil {
 				continue
 			}

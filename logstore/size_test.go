@@ -132,7 +132,7 @@ func TestSizeOfReplayAfterCrash(t *testing.T) {
 func TestSizeOfScrub(t *testing.T) {
 	t.Parallel()
 	sizebench.Run(t, sizebench.Job{
-		Name: "scrub", Size: 32, Unit: "MiB", Slow: true, Figure: "bytes read per byte stored", Limit: 2,
+		Name: "scrub", Size: 32, Unit: "MiB", Slow: true, Figure: "bytes read per byte stored", Limit: 1.1,
 		Measure: func(t *testing.T, mib int) float64 {
 			h := newHollow(t, 16*block.MiB, 0)
 			h.extend(mebibytes(mib))
