@@ -6,6 +6,11 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/sizebench"
+	"github.com/sextantdisk/sextant/internal/testutil"
+	"github.com/sextantdisk/sextant/internal/vfs/memfs"
+	"github.com/sextantdisk/sextant/internal/wireclient"
+	"github.com/sextantdisk/sextant/logstore"
+	"github.com/sextantdisk/sextant/logstore/format"
 	"github.com/sextantdisk/sextant/segmentd/pull"
 )
 
@@ -28,4 +33,29 @@ func TestSizeOfRebuild(t *testing.T) {
 			},
 		})
 	}
+}
+
+// The clock stands still, so a repair that pauses does not finish.
+func TestSizeOfRepair(t *testing.T) {
+	t.Parallel()
+	sizebench.Run(t, sizebench.Job{
+		Name: "repair of a lost log file", Size: 4, Unit: "MiB files", Slow: true, Figure: "flushes per MiB repaired", Limit: 2,
+		Measure: func(t *testing.T, mib int) float64 {
+			file := block.ByteCount(mib) * block.MiB
+			recs := numbered(int(file/block.MaxRecordBytes)*9/4, block.MaxRecordBlocks)
+			d := holding(t, func(c *logstore.Config) { c.FileSize = file }, recs)
+			testutil.Must(t, d.segments.all()[0].log.SetFloor(recs[len(recs)-1].LSN))
+			testutil.Must(t, d.Store().Checkpoint(t.Context()))
+			_, peer := peerWith(t, recs...)
+			d.reg.set(func() { d.reg.peers = []wireclient.Peer{peer} })
+			d = d.restarted(func(disk *memfs.FS) { testutil.Must(t, disk.Remove("/data/log/"+format.LogName(1))) })
+			eventually(t, "the file's blocks are repaired", func() bool { return d.Report().Mended > 0 && d.undamaged() })
+			d.holds(recs)
+			return float64(d.LogStats().Batches) * float64(block.MiB/block.Size) / float64(d.Report().Mended)
+		},
+		Reference: func(flushes float64) string {
+			const file = float64(logstore.DefaultFileSize)
+			return fmt.Sprintf("%.0f flushes a file; %s at the minimum rate", flushes*file/float64(block.MiB), sizebench.Time(file, float64(defaultMinRate)))
+		},
+	})
 }
