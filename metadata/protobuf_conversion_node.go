@@ -101,8 +101,8 @@ func HeartbeatReplyFromPB(p *pb.HeartbeatReply) (r HeartbeatReply, err error) {
 		WentBack: p.GetWentBack(), PlaceUpTo: int(p.GetPlaceUpTo()), RepairRate: block.ByteCount(p.GetRepairRate()), TellUses: p.GetTellUses(),
 		CaughtUp: p.GetCaughtUp(), Behind: p.GetBehind(), MayStop: p.GetMayStop(), Needed: p.GetNeeded(), Level: p.GetLevel(),
 		Grown: sliceutil.Map(p.GetGrown(), d.volumeID), Whole: sliceutil.Map(p.GetWhole(), d.volumeID), Seek: sliceutil.Map(p.GetSeek(), d.volumeID),
-		MinRepairRate: block.ByteCount(p.GetMinRepairRate()),
-		Ask:           sliceutil.Map(p.GetAsk(), d.nodeAt), Keep: d.volumeID(p.GetKeep()), Fence: sliceutil.Map(p.GetFence(), d.volumeID),
+		MinRepairRate: block.ByteCount(p.GetMinRepairRate()), Ask: sliceutil.Map(p.GetAsk(), d.nodeAt),
+		Keep: d.volumeID(p.GetKeep()), Fence: sliceutil.Map(p.GetFence(), d.volumeID),
 		Trust: sliceutil.Map(p.GetTrust(), func(p *pb.TrustedSegment) TrustedSegment {
 			return TrustedSegment{SegmentRef: d.segmentRef(p.GetRef()), SCL: block.LSN(p.GetScl())}
 		}),
