@@ -117,9 +117,8 @@ bench: deps build ## compare with bare loops, nbdkit, PEER=ceph or BEFORE=binary
 	@for group in bench $(PEER); do scripts/deps $$group; done
 	$(GO) run ./integration/bench/cmd --sextant bin/sextant --out bench/results $(BENCH)
 
-SIZED = $$(grep -rl --include='*_test.go' '^func TestSizeOf' . | xargs dirname | sort -u)
 bench-size: ## count the cost of each background job at two sizes, and extrapolate it to a disk of 8 TB
-	@{ printf 'JOB\tSIZES\tFIGURE\tRESULTS\tLIMIT\t8 TB DISK, 70 %% FULL\n'; $(LONG) -tags system,soak -run '^TestSizeOf' $(SIZED); } | \
+	@{ printf 'JOB\tSIZES\tFIGURE\tRESULTS\tLIMIT\t8 TB DISK, 70 %% FULL\n'; $(LONG) -tags system,soak -run '^TestSizeOf' ./logstore ./segmentd; } | \
 		grep -vE '^(=== | *--- PASS|PASS$$|ok |testing: warning)' | expand -t 28,48,90,106,120
 
 deps: ## install the Debian packages that the tests need, or list the missing ones

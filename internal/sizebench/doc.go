@@ -4,8 +4,8 @@
 // a count, such as bytes, requests or flushes, or a time on a simulated clock, so a busy machine
 // cannot change it.
 //
-// To add a job, call Run from a test whose name begins with TestSizeOf, in any package. The target
-// bench-size of the Makefile finds that test, and prints its row.
+// To add a job, call Run from a test whose name begins with TestSizeOf, and list its package in the
+// Makefile's target bench-size.
 //
 // Invariant: both sizes must meet the same limit, so a cost that grows with the size fails.
 //
