@@ -107,8 +107,8 @@ func mustReadDamage(t *testing.T, c *cluster.Cluster, victim *cluster.Daemon, im
 	}
 }
 
-// mustScrub requests a scrub. If one is already running, the request only speeds it up. That scrub
-// may be past the damage, in which case the next one finds it.
+// mustScrub requests a scrub. If a requested one is already running, it may be past the damage, in
+// which case the next one finds it.
 func mustScrub(t *testing.T, c *cluster.Cluster, d *cluster.Daemon) {
 	t.Helper()
 	if _, err := c.Sextant(t.Context(), "node", "scrub", d.Addr("node")); err != nil {

@@ -197,6 +197,22 @@ func TestS1PassIsPacedAndResumes(t *testing.T) {
 	again.pass("a week later the next begins", time.Hour, func() bool { return again.Scrub().Passes == 3 })
 }
 
+// A requested pass also reads what the periodic pass has already passed.
+func TestS1RequestedPassStartsOver(t *testing.T) {
+	t.Parallel()
+	d, _ := scrubbing(t, memfs.New(0))
+	d.scrubber.mu.Lock()
+	d.scrubber.mu.state = ScrubState{Running: true, At: logstore.ScrubAt{File: 2}, Last: 2, Began: d.clock.Now()}
+	d.scrubber.mu.Unlock()
+	d.rot(data('a', 1))
+	d.ScrubNow()
+	eventually(t, "the request is taken", func() bool { return d.Scrub().Hasty })
+	d.pass("the pass has ended", time.Second, func() bool { return d.Scrub().Passes == 1 })
+	if s := d.Scrub(); s.Found != 1 {
+		t.Errorf("%+v", s)
+	}
+}
+
 // TestScrubPace checks that the remaining data is spread over the remaining time, at no less than
 // the minimum rate.
 func TestScrubPace(t *testing.T) {

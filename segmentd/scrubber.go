@@ -119,7 +119,8 @@ func newScrubber(s *Server, every time.Duration) *scrubber {
 	return &scrubber{s: s, every: every, requested: make(chan struct{}, 1), damageFound: make(chan struct{}, 1), damageSaved: make(chan struct{}, 1)}
 }
 
-// ScrubNow starts a pass over all data, or speeds up the pass that is running.
+// ScrubNow starts a pass over all data, unless a requested pass is running. It replaces a periodic
+// pass, which may have read most of the data days ago.
 func (s *Server) ScrubNow() { wake(s.scrubber.requested) }
 
 // Scrub returns the scrubber's progress.
@@ -172,15 +173,11 @@ func (c *scrubber) begin(asked bool) {
 	now := c.s.clock.Now()
 	c.mu.Lock()
 	state := &c.mu.state
-	switch {
-	case asked && state.Running:
-		state.Hasty = true
-	case asked || c.every > 0 && state.due(now, c.every):
-		state.begin(now, c.s.disk.store.ScrubEnd(), asked)
-	default:
+	if state.Hasty || !asked && (c.every == 0 || !state.due(now, c.every)) {
 		c.mu.Unlock()
 		return
 	}
+	state.begin(now, c.s.disk.store.ScrubEnd(), asked)
 	c.mu.Unlock()
 	left := c.progress().Left
 	c.s.log.Log(c.s.ctx, scrubLevel(left), "scrub started", "asked", asked, "bytes", left.String())
