@@ -195,5 +195,8 @@ func TestU24ReportEndsWithItsGateway(t *testing.T) {
 		if !mayStopAfter(time.Minute, nil) {
 			t.Error("the report of a dead gateway keeps a disk from stopping")
 		}
+		if listed := m.n.Status().Volumes[0].Unhealthy; len(listed) > 0 {
+			t.Errorf("status still lists %v", listed)
+		}
 	})
 }

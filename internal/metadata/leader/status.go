@@ -39,6 +39,7 @@ func (ld *Leader) Status() metadata.Status {
 	st.Space = ld.usableSpace(st.Nodes, volumes)
 	for _, v := range volumes {
 		vs := ld.mem.reportedStatus(v)
+		vs.Unhealthy = ld.gatewayReport(&v)
 		vs.UnhealthyTotal = len(vs.Unhealthy)
 		vs.CutOff = v.State != metadata.Closed && ld.mem.writer(&v).Serving(&v) && !ld.mem.justElected()
 		vs.Unused, vs.DiedOver, vs.Keyless = ld.mem.hasNoClients(v), ld.repair.crashedWorkers(v.ID), ld.mem.missingKeys.gatewayFor(v.ID)
