@@ -188,7 +188,7 @@ func wasRemoved(ctx context.Context, client *metadata.Client, id block.NodeID) b
 // sharedDiskRegistry makes each of the six segment daemons of 'sextant dev' report a sixth of the
 // free space of the disk that they share. It never makes the disk look more than half full unless
 // it really is, because a daemon that looks too full gets no new protection groups.
-type sharedDiskRegistry struct{ segmentd.Registry }
+type sharedDiskRegistry struct{ *segmentnode.Registry }
 
 func (r sharedDiskRegistry) Register(ctx context.Context, reg segmentd.Registration) (block.ClusterID, error) {
 	reg.Capacity = max(1, reg.Capacity/devnodes.Initial) // corrected by the first heartbeat

@@ -73,6 +73,7 @@ func (g *Segment) BeginHydration() error {
 // EnqueueCopy queues blocks copied from a peer for writing to the log, like Store.Enqueue. The
 // ticket fails as for Store.Enqueue, or with Invalid if BeginHydration was not called, a run
 // crosses a 2 MiB boundary, or a run was read at an LSN below this segment's oldest readable one.
+// It fails with Version for a RunLost, unless StoresLostRuns is true.
 func (g *Segment) EnqueueCopy(runs []CopyRun) *Ticket {
 	t := &Ticket{store: g.store}
 	t.steps = t.one[:0]
@@ -91,6 +92,11 @@ func (g *Segment) EnqueueCopy(runs []CopyRun) *Ticket {
 			rec.d.Flags = format.FlagZero
 		case format.RunHole:
 			rec.d.Flags = format.FlagHole
+		case format.RunLost:
+			if !g.store.StoresLostRuns() {
+				return t.fail(block.Errorf(block.Version, "segment %v cannot store lost blocks before its log has format %d", g.id, format.Version))
+			}
+			rec.d.Flags, rec.done = format.FlagLost, func() { g.noteLostRun(&rec.d) }
 		}
 		t.steps = append(t.steps, step{seg: g, internal: rec})
 		t.bytes += block.ByteCount(len(r.Payload))
@@ -122,7 +128,7 @@ func (r *CopyRun) check() error {
 	switch {
 	case r.Count == 0 || uint64(r.Block)+uint64(r.Count) > format.MaxBlocks || r.Block%leafBlocks+block.Index(r.Count) > leafBlocks:
 		return block.Errorf(block.Invalid, "the %d blocks copied from a peer, from block %d, cross a 2 MiB index leaf boundary", r.Count, r.Block)
-	case r.Kind > format.RunData || data > int(block.MaxRecordBlocks) || len(r.Sums) != data || len(r.Payload) != data*block.Size:
+	case r.Kind > format.RunLost || data > int(block.MaxRecordBlocks) || len(r.Sums) != data || len(r.Payload) != data*block.Size:
 		return block.Errorf(block.Invalid, "the copied range of %d blocks (%v) has %d checksums and %d bytes of payload",
 			r.Count, r.Kind, len(r.Sums), len(r.Payload))
 	case !validCipherMeta(r.Seals, block.Count(data)):
@@ -237,6 +243,12 @@ func (g *Segment) canServeLeavesLocked() error {
 // as of the oldest readable LSN, which it returns as cut. maxLSN is the LSN of the leaf's last
 // change up to cut. Error kinds: any from ReadAt and Leaves.
 func (g *Segment) ReadSettled(first block.Index, n block.Count, dst *ReadResult) (cut, maxLSN block.LSN, err error) {
+	return g.ReadSettledExcept(first, n, nil, dst)
+}
+
+// ReadSettledExcept is like ReadSettled, but returns a RunLost for each of the damaged blocks that
+// has not been repaired or replaced in the meantime.
+func (g *Segment) ReadSettledExcept(first block.Index, n block.Count, damaged []DamagedBlock, dst *ReadResult) (cut, maxLSN block.LSN, err error) {
 	dst.reset(g, first)
 	if len(dst.Buf) < int(n)*block.Size || n == 0 || first%leafBlocks+block.Index(n) > leafBlocks {
 		return 0, 0, block.Errorf(block.Invalid,
@@ -249,7 +261,7 @@ func (g *Segment) ReadSettled(first block.Index, n block.Count, dst *ReadResult)
 		if err := g.canServeLeavesLocked(); err != nil {
 			return err
 		}
-		return g.planReadLocked(files, cut, first, n, dst)
+		return g.planExceptLocked(files, first, n, damaged, dst)
 	})
 	if err != nil {
 		return 0, 0, dst.end(err)

@@ -372,7 +372,8 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 		if low >= high {
 			break
 		}
-		if !settled { // a copy enters the leaf at once, even from above the floor
+		// A copy enters the leaf at once, even from above the floor. Lost blocks must not become zeroes.
+		if !settled || d.Flags&format.FlagLost != 0 {
 			c.incomplete = true
 			return
 		}

@@ -20,6 +20,9 @@ func (g *Segment) Refill(runs []CopyRun) (repaired int, err error) {
 		if err := r.check(); err != nil {
 			return repaired, err
 		}
+		if r.Kind == RunLost {
+			continue
+		}
 		err := g.loadLeaves(r.Block, r.Count, mayWait, func() error {
 			n, err := g.refillLocked(r, t)
 			repaired += n
@@ -70,7 +73,7 @@ func (g *Segment) refillLocked(r *CopyRun, t *Ticket) (n int, err error) {
 			x.Settled.Wipe(b, 1, blockmap.Zero, 0)
 		case RunHole:
 			x.Settled.Wipe(b, 1, blockmap.Trimmed, 0)
-		default:
+		case RunData:
 			rec := &internalRecord{sums: r.Sums[i : i+1], payload: r.Payload[i*block.Size : (i+1)*block.Size], d: format.Descriptor{
 				Seg: g.idx, Type: format.TypeReloc, LSN: floor, Prev: floor, Block: uint32(b), Count: 1,
 				Source: format.DataAt(blockmap.LostFile, format.PageNo(b%leafBlocks)), Encrypted: len(r.Seals) > 0,

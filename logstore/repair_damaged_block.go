@@ -17,22 +17,23 @@ type Repair struct {
 	block block.Index
 	v     version
 	span  chain.Span
+	// asOfFloor is set if v is the version as of the floor, which need not be the newest.
+	asOfFloor bool
 }
 
 // BeginRepair prepares to repair the newest version of block b. It has no effect and holds
 // no resources. Error kinds: NotFound (the block holds no data, or needs Refill), Invalid, Corrupt,
 // Unavailable.
-func (g *Segment) BeginRepair(b block.Index) (*Repair, error) {
+func (g *Segment) BeginRepair(b block.Index) (*Repair, error) { return g.beginRepair(b, false) }
+
+// BeginSettledRepair is like BeginRepair, for the version that ReadSettled reads.
+func (g *Segment) BeginSettledRepair(b block.Index) (*Repair, error) { return g.beginRepair(b, true) }
+
+func (g *Segment) beginRepair(b block.Index, asOfFloor bool) (*Repair, error) {
 	if uint64(b) >= format.MaxBlocks {
 		return nil, block.Errorf(block.Invalid, "block %d is beyond the largest protection group", b)
 	}
-	var v version
-	var floor block.LSN
-	err := g.withLeaves(b, 1, mayWait, func() error {
-		c := &g.mu.index.Chain
-		v, floor = g.versionLocked(c.SCL(), b), c.Floor()
-		return nil
-	})
+	v, floor, err := g.versionToRepair(b, asOfFloor)
 	if err != nil {
 		return nil, err
 	}
@@ -42,11 +43,25 @@ func (g *Segment) BeginRepair(b block.Index) (*Repair, error) {
 	if v, err = g.readVersionLSN(v); err != nil {
 		return nil, err
 	}
-	r := &Repair{seg: g, block: b, v: v, span: chain.RecordSpan(v.lsn)}
+	r := &Repair{seg: g, block: b, v: v, span: chain.RecordSpan(v.lsn), asOfFloor: asOfFloor}
 	if v.settled {
 		r.span = chain.SettledSpan(v.lsn, floor)
 	}
 	return r, nil
+}
+
+// versionToRepair looks up block b as of the floor or the SCL. Error kinds: any from withLeaves.
+func (g *Segment) versionToRepair(b block.Index, asOfFloor bool) (v version, floor block.LSN, err error) {
+	err = g.withLeaves(b, 1, mayWait, func() error {
+		c := &g.mu.index.Chain
+		at := c.SCL()
+		if asOfFloor {
+			at = c.Floor()
+		}
+		v, floor = g.versionLocked(at, b), c.Floor()
+		return nil
+	})
+	return v, floor, err
 }
 
 // Span returns an LSN range that identifies the damaged version. A peer passes it to ReadVersion.
@@ -86,11 +101,11 @@ func (r *Repair) check(payload []byte, meta block.CipherMeta) error {
 	if len(payload) != block.Size {
 		return block.Errorf(block.Invalid, "cannot repair block %d: the replacement has %d bytes, which is not one block", b, len(payload))
 	}
-	now, err := g.newestVersion(b)
+	now, _, err := g.versionToRepair(b, r.asOfFloor)
 	if err != nil {
 		return err
 	}
-	if now != f {
+	if now.Found != f {
 		return block.Errorf(block.NotFound, "block %d of segment %v has changed since its repair began", b, g.id)
 	}
 	if encrypted := f.At.Flags == format.LocEncrypted; encrypted == meta.IsZero() {
@@ -316,7 +331,9 @@ func (g *Segment) planVersion(b block.Index, s chain.Span, dst *ReadResult) erro
 		if m, err = g.matchLocked(b, s); err != nil {
 			return err
 		}
-		v = g.versionLocked(m.At, b)
+		if v = g.versionLocked(m.At, b); v.At.HasData() && v.At.File == blockmap.LostFile {
+			return block.Errorf(block.NotFound, "segment %v has lost block %d, and does not know its version", g.id, b)
+		}
 		return g.resolveLocked(files, m.At, b, 1, dst)
 	})
 	if err != nil {

@@ -27,3 +27,11 @@ func (w *hotLog) upgrade() error {
 	}
 	return nil
 }
+
+// StoresLostRuns reports whether the log has reached a format in which EnqueueCopy accepts a RunLost.
+func (s *Store) StoresLostRuns() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := s.files.Load().find(s.mu.applied.Hot.File)
+	return f != nil && f.header.Checked()
+}

@@ -1,6 +1,8 @@
 package segmentd
 
 import (
+	"slices"
+
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/internal/wireclient"
@@ -135,7 +137,7 @@ func (src *source) send(e pull.Effect) (err error) {
 		}
 		var b []byte
 		for at := block.Count(0); at < wire.LeafBlocks; at += leafPart {
-			b = (&wire.Take{Identity: l.Ident, Block: e.Block + block.Index(at), Count: leafPart}).Append(b, 1)
+			b = l.AppendTake(b, e.Block+block.Index(at), leafPart, onDamage(e))
 		}
 		return l.Send(b)
 	}
@@ -149,7 +151,7 @@ func (src *source) receive(e pull.Effect) error {
 	case pull.AskMarks:
 		return src.receiveMarks()
 	case pull.AskLeaf:
-		return src.receiveLeaf(e.Block)
+		return src.receiveLeaf(e)
 	}
 	return src.receivePosition()
 }
@@ -246,34 +248,51 @@ func (src *source) receiveMarks() error {
 	return nil
 }
 
-// receiveLeaf receives all parts of a leaf (a 2 MiB range of blocks), in order.
-func (src *source) receiveLeaf(first block.Index) error {
-	sv := pendingWrite{}
-	cut := ^block.LSN(0)
-	for at := block.Count(0); at < wire.LeafBlocks; at += leafPart {
-		c, err := src.receivePart(first+block.Index(at), &sv)
-		if err != nil {
-			src.p.unsaved <- sv // wait for the parts already enqueued
-			return err
-		}
-		cut = min(cut, c)
+func onDamage(e pull.Effect) wire.OnDamage {
+	if e.Salvage {
+		return wire.SalvageDamaged
 	}
-	sv.then = func() pull.Input { return pull.Input{Kind: pull.Taken, Peer: src.i, Block: first, Cut: cut} }
-	src.p.unsaved <- sv
+	return wire.RefuseDamaged
+}
+
+// receiveLeaf receives all parts of a leaf (a 2 MiB range of blocks), in order, and enqueues them in
+// the log. If the peer refuses a part as damaged, the rest are discarded.
+func (src *source) receiveLeaf(e pull.Effect) error {
+	p, sv := src.p, pendingWrite{}
+	defer func() { p.unsaved <- sv }() // even after an error, to wait for the parts already enqueued
+	in := pull.Input{Kind: pull.Taken, Peer: src.i, Block: e.Block, Cut: ^block.LSN(0)}
+	for at := block.Count(0); at < wire.LeafBlocks; at += leafPart {
+		runs, buf, err := receiveLeafPart(src.link, e.Block+block.Index(at))
+		sv.bufs = append(sv.bufs, buf)
+		p.s.peerTraffic.fromPeers.Add(uint64(bufferSize(buf)))
+		switch {
+		case block.KindOf(err) == block.Corrupt && buf == nil && src.link.SendsLostRuns() && p.s.disk.store.StoresLostRuns():
+			p.s.log.Info("a peer has refused damaged blocks", "segment", p.ident.Segment, "peer", src.peer.Node, "err", err)
+			in.Kind = pull.Refused
+		case err != nil:
+			return err
+		case !e.Salvage && slices.ContainsFunc(runs, isLost):
+			return block.Errorf(block.Invalid, "received lost blocks without having asked for them")
+		case in.Kind == pull.Taken:
+			in.Cut = min(in.Cut, runs[0].Cut)
+			sv.copied += bufferSize(buf)
+			sv.tickets = append(sv.tickets, p.h.log.EnqueueCopy(runs))
+			p.logLost(runs)
+		}
+	}
+	sv.then = func() pull.Input { return in }
 	return nil
 }
 
-// receivePart receives one part of a leaf, and enqueues it in the log.
-func (src *source) receivePart(first block.Index, sv *pendingWrite) (cut block.LSN, err error) {
-	runs, buf, err := receiveLeafPart(src.link, first)
-	sv.bufs = append(sv.bufs, buf)
-	sv.copied += bufferSize(buf)
-	if err != nil {
-		return 0, err
+func isLost(r logstore.CopyRun) bool { return r.Kind == logstore.RunLost }
+
+func (p *puller) logLost(runs []logstore.CopyRun) {
+	for _, r := range runs {
+		if isLost(r) {
+			p.s.log.Error("no copy has these blocks intact; reads of them fail until they are overwritten",
+				"segment", p.ident.Segment, "volume", p.ident.Volume, "pg", p.ident.PG, "block", r.Block, "blocks", r.Count)
+		}
 	}
-	src.p.s.peerTraffic.fromPeers.Add(uint64(bufferSize(buf)))
-	sv.tickets = append(sv.tickets, src.p.h.log.EnqueueCopy(runs))
-	return runs[0].Cut, nil
 }
 
 // receiveLeafPart receives and verifies the answer to a TAKE of leafPart blocks. The runs use buf,
@@ -297,7 +316,9 @@ func receiveLeafPart(link *wireclient.Conn, first block.Index) (runs []logstore.
 	return runs, buf, nil
 }
 
-var logKinds = [...]logstore.RunKind{wire.RunHole: logstore.RunHole, wire.RunZero: logstore.RunZero, wire.RunData: logstore.RunData}
+var logKinds = [...]logstore.RunKind{
+	wire.RunHole: logstore.RunHole, wire.RunZero: logstore.RunZero, wire.RunData: logstore.RunData, wire.RunLost: logstore.RunLost,
+}
 
 // copyRuns converts the block ranges in a peer's reply m to log entries. n is their block count.
 func copyRuns(m *wire.Leaf, first block.Index, payload []byte) (runs []logstore.CopyRun, n block.Count) {

@@ -148,10 +148,17 @@ func (r *reporter) stop(why error) {
 	s.cancel(block.Errorf(block.Unavailable, "this process is no longer registered as node %s; restart it, unless the node was removed: %v", s.id.Node, why))
 }
 
+// logFormatLevel is the cluster version from which daemons write log format 5. No daemon can be
+// downgraded to a release without that format then.
+const logFormatLevel = 8
+
 // applySettings applies the cluster settings in a heartbeat reply, if it has any.
 func (r *reporter) applySettings(orders *Orders) {
 	if store := r.s.disk.store; store != nil && orders.PlaceUpTo != 0 {
 		store.PlaceUpTo(orders.PlaceUpTo)
+	}
+	if store := r.s.disk.store; store != nil && orders.Level >= logFormatLevel {
+		store.UpgradeFormat()
 	}
 	if orders.RepairRate != 0 {
 		r.s.peerTraffic.setRepairRate(orders.RepairRate)

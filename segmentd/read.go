@@ -17,6 +17,7 @@ var runKinds = [...]wire.RunKind{
 	logstore.RunHole: wire.RunHole,
 	logstore.RunZero: wire.RunZero,
 	logstore.RunData: wire.RunData,
+	logstore.RunLost: wire.RunLost,
 }
 
 // admitRead decodes and authorizes a READ or MAP request, and returns its segment, or nil if

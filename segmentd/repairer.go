@@ -340,7 +340,7 @@ func (r *repairer) refillFrom(h *replica, p *wireclient.Conn, bad []logstore.Bad
 
 // refillPart repairs the lost blocks in one part of a leaf, and returns their number.
 func refillPart(h *replica, p *wireclient.Conn, first block.Index) (int, error) {
-	if err := p.Send((&wire.Take{Identity: p.Ident, Block: first, Count: leafPart}).Append(nil, 1)); err != nil {
+	if err := p.Send(p.AppendTake(nil, first, leafPart, wire.SkipDamaged)); err != nil {
 		return 0, err
 	}
 	runs, buf, err := receiveLeafPart(p, first)

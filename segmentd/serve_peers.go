@@ -54,6 +54,9 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 	buf := slab.Get(int(m.Count) * block.Size)
 	res := logstore.ReadResult{Buf: buf.Bytes(), Gentle: c.s.peerTraffic.outbound.loaded()}
 	cut, maxLSN, err := rep.log.ReadSettled(m.Block, m.Count, &res)
+	if block.KindOf(err) == block.Corrupt && m.Damaged != wire.RefuseDamaged {
+		cut, maxLSN, err = c.s.salvager.read(rep, &m, &res)
+	}
 	if err == nil {
 		err = c.checkCipherSupport(res.Seals)
 	}

@@ -82,6 +82,7 @@ type Server struct {
 	descriptors       descriptors
 	peerTraffic       peerTraffic
 	chains            chains
+	salvager          salvager
 	scrubber          *scrubber
 	diskReads         *diskReads
 	refusals          logLimiter // rate-limits errors about refused records
@@ -100,6 +101,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	s.reporter.s, s.reporter.wakeup = s, make(chan struct{}, 1)
 	s.epochRecovery.s, s.epochRecovery.wakeup = s, make(chan struct{}, 1)
 	s.descriptors.s = s
+	s.salvager.s = s
 	s.chains.init(s)
 	s.scrubber = newScrubber(s, cfg.ScrubEvery)
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())

@@ -135,6 +135,7 @@ const (
 	FlagZero                      // COPY: the range was written as zeroes
 	FlagHole                      // COPY: nothing is allocated in the range
 	FlagBegin                     // HYDRATE: copying starts or resumes; unset, it has finished
+	FlagLost                      // COPY, from version 5: no copy has the blocks of the range intact
 )
 
 // Payload returns the number of d's payload pages.
@@ -143,7 +144,7 @@ func (d *Descriptor) Payload() int {
 	case TypeWrite, TypeReloc, TypeConfig:
 		return int(d.Count)
 	case TypeCopy:
-		if d.Flags&(FlagZero|FlagHole) == 0 {
+		if d.Flags&(FlagZero|FlagHole|FlagLost) == 0 {
 			return int(d.Count)
 		}
 	}

@@ -159,9 +159,10 @@ const (
 	RunHole RunKind = iota // nothing is allocated
 	RunZero                // written as zeroes
 	RunData                // blocks of data
+	RunLost                // blocks of data that cannot be read; only between peers
 )
 
-func (k RunKind) String() string { return [...]string{"hole", "zero", "data"}[k] }
+func (k RunKind) String() string { return [...]string{"hole", "zero", "data", "lost"}[k] }
 
 // RecordType is the type of a descriptor in the log. The values are part of the on-disk format.
 type RecordType uint8

@@ -351,6 +351,10 @@ func (x *Index) CopyRun(d *format.Descriptor, sums []block.Sum, loc format.Locat
 		x.Settled.Wipe(first, block.Count(d.Count), blockmap.Zero, 0)
 	case d.Flags&format.FlagHole != 0:
 		x.Settled.Wipe(first, block.Count(d.Count), blockmap.Trimmed, 0)
+	case d.Flags&format.FlagLost != 0:
+		for b := first; b < first+block.Index(d.Count); b++ {
+			x.Settled.Set(b, blockmap.At(blockmap.LostFile, uint16(b%blockmap.LeafBlocks)), 0, 0)
+		}
 	default:
 		x.account(loc, int(d.Count))
 		for i := range int(d.Count) {
