@@ -35,7 +35,8 @@ type DiskHealth struct {
 	// Dead (garbage), Reserved (for cleaning), Free and Heartbeat.Live add up to the disk's capacity.
 	Dead, Reserved, Free block.ByteCount
 	Fullness             Fullness
-	IndexBlocks          int // data blocks in the index
+	Critical             bool // full, and gateways write to it only as a last resort (H47)
+	IndexBlocks          int  // data blocks in the index
 	IndexBytes           block.ByteCount
 	IndexLimit           block.ByteCount // limit on IndexBytes; 0 if none
 	SpaceNeeded          block.ByteCount // what the file system lacks for checkpoints and garbage collection
@@ -93,7 +94,7 @@ func diskHealthToPB(h DiskHealth) *pb.DiskHealth {
 			Running: s.Running, Done: uint64(s.Done), Total: uint64(s.Total), Found: uint64(s.Found), Mended: uint64(s.Mended), Passes: uint64(s.Passes),
 			BeganNs: timeToPB(s.Began), EndedNs: timeToPB(s.Ended), NextNs: timeToPB(s.Next),
 		},
-		Pulls: h.Pulls.toPB(), SpaceNeeded: uint64(h.SpaceNeeded),
+		Pulls: h.Pulls.toPB(), SpaceNeeded: uint64(h.SpaceNeeded), Critical: h.Critical,
 	}
 }
 
@@ -113,7 +114,7 @@ func diskHealthFromPB(p *pb.DiskHealth) DiskHealth {
 			Found: int(s.GetFound()), Mended: int(s.GetMended()), Passes: int(s.GetPasses()),
 			Began: timeFromPB(s.GetBeganNs()), Ended: timeFromPB(s.GetEndedNs()), Next: timeFromPB(s.GetNextNs()),
 		},
-		Pulls: pullsFromPB(p.GetPulls()), SpaceNeeded: block.ByteCount(p.GetSpaceNeeded()),
+		Pulls: pullsFromPB(p.GetPulls()), SpaceNeeded: block.ByteCount(p.GetSpaceNeeded()), Critical: p.GetCritical(),
 	}
 }
 

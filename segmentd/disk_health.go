@@ -134,7 +134,7 @@ func (d *disk) checkSpace() {
 func (d *disk) space() logstore.Space {
 	space := d.store.Space()
 	if d.fullness.full.Load() {
-		space.Level = logstore.SpaceFull
+		space.Level, space.Critical = logstore.SpaceFull, d.fullness.critical.Load()
 	}
 	return space
 }

@@ -97,6 +97,7 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.RepairWithWrongVersion:    "./logstore -run ^TestS2",
 	mutant.RepairByChecksumOnly:      "./logstore -run ^TestL8",
 	mutant.AssumeLSNOnChain:          "./logstore -run ^TestL8",
+	mutant.FullDiskStopsFreely:       "./internal/metadata/leader -run ^TestU24",
 	mutant.TrustIgnoresNonVoters:     "./metadata -run ^TestL12",
 	mutant.FloorRisesDuringHydration: "./logstore -run ^TestR2",
 	mutant.OverwrittenLeafKeepsLSN:   "./logstore -run ^TestR2",

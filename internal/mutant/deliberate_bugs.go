@@ -289,6 +289,7 @@ const (
 	RepairByChecksumOnly  Mutant = "repair-by-checksum-only"  // any version with the right checksum repairs a block (L8)
 	AssumeLSNOnChain      Mutant = "assume-lsn-on-chain"      // a peer assumes that every LSN up to its SCL is on its chain (L8)
 	TrustIgnoresNonVoters Mutant = "trust-ignores-non-voters" // non-voting copies are ignored when others are declared lost (L12)
+	FullDiskStopsFreely   Mutant = "full-disk-stops-freely"   // a full disk may stop although a write quorum needs it (U24)
 )
 
 // Mutants of the path to the metadata leader.
@@ -462,6 +463,7 @@ func OfBackupModel() []Mutant {
 func OfAvailability() []Mutant {
 	return []Mutant{
 		NoRelay, RepairByChecksumOnly, AssumeLSNOnChain, TrustIgnoresNonVoters, CloseOnQueue, OneVolumeFirst,
+		FullDiskStopsFreely,
 		TimeoutCountsQueueing, NoReservedMemory, NoDeadline, ConnectedMeansComplete, WorkerFencesWriter,
 		UnopenedIgnored, UncleanTrusted, NoWaitForFailedWrites, RemovedClientReturns, AnyRoleIsClient,
 		NameIsCertificate, PlaceOnUnreachable, ZoneRestoreDelayed, AdviceUnchecked, ChangeNeverCancelled, PurgeUnneeded,

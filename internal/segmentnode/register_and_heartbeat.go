@@ -187,6 +187,7 @@ func diskHealth(r *segmentd.Report) metadata.DiskHealth {
 		Folder: r.Folder, Failed: r.Failed, Dead: r.Space.Dead, Reserved: r.Space.Reserved, Free: r.Space.Free,
 		Fullness: fullness[r.Space.Level], IndexBlocks: r.IndexBlocks, IndexBytes: r.IndexBytes, IndexLimit: r.Space.IndexLimit,
 		Stalls: r.Stalls, LongestFlush: r.LongestFlush, Flush: r.Flush, Unmended: r.Unmended, SpaceNeeded: r.Space.Needed,
+		Critical: r.Space.Critical,
 		Scrub: metadata.Scrub{
 			Running: s.Running, Done: s.Done, Total: s.Done + s.Left, Found: s.Found, Mended: r.Mended, Passes: s.Passes,
 			Began: s.Began, Ended: s.Ended, Next: s.Next,

@@ -1470,6 +1470,7 @@ type DiskHealth struct {
 	IndexLimit     uint64                 `protobuf:"varint,14,opt,name=index_limit,json=indexLimit,proto3" json:"index_limit,omitempty"`    // limit for index_bytes; 0: none
 	FlushNs        int64                  `protobuf:"varint,15,opt,name=flush_ns,json=flushNs,proto3" json:"flush_ns,omitempty"`             // recent duration of the flush that an arriving write finds in progress; 0: unknown
 	SpaceNeeded    uint64                 `protobuf:"varint,16,opt,name=space_needed,json=spaceNeeded,proto3" json:"space_needed,omitempty"` // bytes that the file system lacks for checkpoints and garbage collection
+	Critical       bool                   `protobuf:"varint,17,opt,name=critical,proto3" json:"critical,omitempty"`                          // the disk is full, and gateways write to it only as a last resort
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1614,6 +1615,13 @@ func (x *DiskHealth) GetSpaceNeeded() uint64 {
 		return x.SpaceNeeded
 	}
 	return 0
+}
+
+func (x *DiskHealth) GetCritical() bool {
+	if x != nil {
+		return x.Critical
+	}
+	return false
 }
 
 // Pulls is the progress of a node's segments in fetching missing data from their peers.
@@ -11017,7 +11025,7 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\fR\x06volume\x12\x16\n" +
 	"\x06copies\x18\x02 \x01(\rR\x06copies\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12\x18\n" +
-	"\apartial\x18\x04 \x01(\rR\apartial\"\x81\x04\n" +
+	"\apartial\x18\x04 \x01(\rR\apartial\"\x9d\x04\n" +
 	"\n" +
 	"DiskHealth\x12\x16\n" +
 	"\x06folder\x18\x01 \x01(\tR\x06folder\x12\x16\n" +
@@ -11038,7 +11046,8 @@ const file_metadata_metadatapb_api_proto_rawDesc = "" +
 	"\vindex_limit\x18\x0e \x01(\x04R\n" +
 	"indexLimit\x12\x19\n" +
 	"\bflush_ns\x18\x0f \x01(\x03R\aflushNs\x12!\n" +
-	"\fspace_needed\x18\x10 \x01(\x04R\vspaceNeeded\"\x96\x01\n" +
+	"\fspace_needed\x18\x10 \x01(\x04R\vspaceNeeded\x12\x1a\n" +
+	"\bcritical\x18\x11 \x01(\bR\bcritical\"\x96\x01\n" +
 	"\x05Pulls\x12\x1a\n" +
 	"\bsegments\x18\x01 \x01(\x04R\bsegments\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\x04R\arecords\x12\x16\n" +

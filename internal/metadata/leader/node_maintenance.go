@@ -28,6 +28,7 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 	lost, bad := ld.mem.nodesWhere(absent), make(map[block.SegmentID]bool)
 	lost[id] = true
 	full := ld.mem.nodesWhere(func(r *nodeReport) bool { return r.last.Health.Fullness >= metadata.DiskFull })
+	critical := ld.mem.nodesWhere(func(r *nodeReport) bool { return r.last.Health.Critical })
 	stuck := make(map[block.SegmentID]bool) // the node's incomplete copies, if its disk is full
 	var leave []string
 	missing := ld.missingCopies(nodes)
@@ -55,6 +56,10 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 		for _, h := range ld.gatewayReport(&v) {
 			behind[h.Segment] = !onlyFull(h)
 		}
+		lastResort := full // gateways upgrade last, and any of them may open a detached volume
+		if l, held := ld.mem.liveLease(v); held && l.level >= fullCopiesLevel {
+			lastResort = critical
+		}
 		ld.eachGroup(v.ID, func(pg metadata.PGConfig) {
 			if slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return stuck[s.ID] }) {
 				return // it may never catch up, and no write quorum can be using it
@@ -64,7 +69,7 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 					bad[s.ID] = true
 				}
 			}
-			if whole, needs := copiesLeft(pg, v.Quorum, id, lost, full, bad); whole < needs {
+			if whole, needs := copiesLeft(pg, v.Quorum, id, lost, lastResort, bad); whole < needs {
 				if few++; few == 1 {
 					first = fmt.Sprintf("volume %s, group %v would have %d complete copies, and needs %d to write", v.Name, pg.Index, whole, needs)
 				}
@@ -93,6 +98,10 @@ func (ld *Leader) gatewayReport(v *metadata.Volume) []metadata.SegmentHealth {
 	}
 	return ld.mem.reportedStatus(*v).Unhealthy
 }
+
+// fullCopiesLevel is the cluster version from which a gateway writes to a full disk as soon as the
+// quorum needs it, unless the disk is critical (H47).
+const fullCopiesLevel = 8
 
 // fullCopyLag is how far a copy on a full disk may lag and count as complete. Gateways report such a
 // copy as full whether it keeps up or not, and the lag includes the writes that are in flight.

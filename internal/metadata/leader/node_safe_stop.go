@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -14,7 +15,7 @@ import (
 func (ld *Leader) permitStop(ctx context.Context, h *metadata.Heartbeat) error {
 	ld.maintenanceMu.Lock()
 	defer ld.maintenanceMu.Unlock()
-	if h.Health.Failed == "" {
+	if h.Health.Failed == "" && (h.Health.Fullness < metadata.DiskFull || !mutant.On(mutant.FullDiskStopsFreely)) {
 		// A volume that writes to all its copies would keep the node from ever stopping.
 		volumes := slices.DeleteFunc(ld.Volumes(), func(v metadata.Volume) bool { return !v.Quorum.Bears() })
 		absent := func(r *nodeReport) bool { return r.stopped() || r.last.CheckCaughtUp }

@@ -200,3 +200,27 @@ func TestU24ReportEndsWithItsGateway(t *testing.T) {
 		}
 	})
 }
+
+// Two disks are full, so a third may stop only if the gateway would write to them at once.
+func TestU24FullCopyCountsIfItsGatewayUsesIt(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		for _, c := range []struct {
+			level         uint32
+			critical, may bool
+		}{{fullCopiesLevel, false, true}, {fullCopiesLevel, true, false}, {fullCopiesLevel - 1, false, false}} {
+			m := newCaughtUpCase(t)
+			m.renew(open(t, m.c, "v", "g1").Volume.Epoch, metadata.Full, 0, m.daemons[:2]...)
+			m.n.mem.mu.Lock()
+			l := m.n.mem.mu.leases[m.v.ID]
+			l.level = c.level
+			m.n.mem.mu.leases[m.v.ID] = l
+			m.n.mem.mu.Unlock()
+			for _, d := range m.daemons[:2] {
+				d.Beat(func(h *metadata.Heartbeat) { fullDisk(h); h.Health.Critical = c.critical })
+			}
+			if reply := m.daemons[2].Beat(wantStop); reply.MayStop != c.may {
+				t.Errorf("%+v: may stop: %v, reason: %q", c, reply.MayStop, reply.Needed)
+			}
+		}
+	})
+}
