@@ -301,7 +301,7 @@ func volumeProblems(st metadata.Status, vs metadata.VolumeStatus, newlyElected b
 	}
 	if vs.GatewayGone() && !newlyElected {
 		all = append(all, volumeProblem(metadata.ProblemGatewayGone, v.Name,
-			fmt.Sprintf("its gateway %s (%s) went down without a clean shutdown", v.Gateway, v.Description),
+			fmt.Sprintf("its gateway %s (%s) went down without a clean shutdown, or cannot reach the metadata service", v.Gateway, v.Description),
 			"start a gateway: it reopens the volume when a client connects"))
 	}
 	if len(vs.Stuck) > 0 {
