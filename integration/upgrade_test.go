@@ -3,6 +3,7 @@
 package integration
 
 import (
+	"context"
 	"errors"
 	"os/exec"
 	"path/filepath"
@@ -33,11 +34,24 @@ var buildCommit, install = cluster.BuildCommit, cluster.Install
 // data directories without harming them.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	c, tester := upgradeAndCrash(t, filepath.Join(t.TempDir(), "sextant"), buildReleased(t), "an older release")
+	finishUpgrade(t, buildReleased(t), "an older release", "segment configuration has format 2")
+}
+
+func TestRollingUpgradeFromLastRelease(t *testing.T) {
+	t.Parallel()
+	finishUpgrade(t, buildCommit(t, release.Last().Commit), release.Last().Version, "log format 5 is newer than format 4")
+}
+
+// finishUpgrade raises the cluster version halfway through an upgrade from the binary old. Afterwards
+// that binary must refuse the data directories with the given message, and leave them intact.
+func finishUpgrade(t *testing.T, old, shown, refusal string) {
+	c, tester := upgradeAndCrash(t, filepath.Join(t.TempDir(), "sextant"), old, shown, true)
 	for i := range 4 { // more than the volume can afford to lose
-		former := exec.CommandContext(t.Context(), buildReleased(t), "segment", "--data", c.DataDir(c.Segments[i]), "--zone", c.Zone(i), "--listen", "127.0.0.1:0")
-		if out, err := former.CombinedOutput(); err == nil || !strings.Contains(string(out), "segment configuration has format 2") {
-			t.Errorf("the released binary on a directory with segment descriptors: %v\n%s", err, out)
+		ctx, cancel := context.WithTimeout(t.Context(), testutil.Patience())
+		out, err := exec.CommandContext(ctx, old, "segment", "--data", c.DataDir(c.Segments[i]), "--zone", c.Zone(i),
+			"--listen", "127.0.0.1:0", "--metadata", c.MetadataAddrs()).CombinedOutput()
+		if cancel(); err == nil || !strings.Contains(string(out), refusal) {
+			t.Fatalf("the released binary on an upgraded directory: %v\n%s", err, out)
 		}
 	}
 	if err := c.Start(t.Context()); err != nil {
@@ -46,11 +60,11 @@ func TestRollingUpgrade(t *testing.T) {
 	wantServed(t, tester)
 }
 
-// TestRollingUpgradeFromLastRelease also downgrades again, which works because no format has changed.
-func TestRollingUpgradeFromLastRelease(t *testing.T) {
+// TestRollbackToLastRelease downgrades all daemons before the cluster version has risen.
+func TestRollbackToLastRelease(t *testing.T) {
 	t.Parallel()
 	program, old := filepath.Join(t.TempDir(), "sextant"), buildCommit(t, release.Last().Commit)
-	c, tester := upgradeAndCrash(t, program, old, release.Last().Version)
+	c, tester := upgradeAndCrash(t, program, old, release.Last().Version, false)
 	for _, daemons := range []string{cluster.Build(t), old} {
 		install(t, daemons, program)
 		if err := c.Start(t.Context()); err != nil {
@@ -71,9 +85,9 @@ func TestRollingUpgradeFromLastRelease(t *testing.T) {
 // always has a gateway. It then kills the whole cluster. No acknowledged write may be lost, and no
 // request may wait for longer than one daemon's restart.
 //
-// The cluster version is raised once the first segment daemon is upgraded. At that time, status must
-// show the old daemons' version as shown.
-func upgradeAndCrash(t *testing.T, program, old, shown string) (*cluster.Cluster, *stamp.Tester) {
+// Once the first segment daemon is upgraded, status must show the old daemons' version as shown. If
+// finish is set, the cluster version is raised at that time.
+func upgradeAndCrash(t *testing.T, program, old, shown string, finish bool) (*cluster.Cluster, *stamp.Tester) {
 	install(t, old, program)
 	c := cluster.Start(t, cluster.Options{Binary: program, Metadata: 3, Gateways: 2, Extra: rollingLogs()})
 	mustCreateSized(t, c, "v", "64MiB", "16MiB")
@@ -103,6 +117,8 @@ func upgradeAndCrash(t *testing.T, program, old, shown string) (*cluster.Cluster
 				out, _ := c.Sextant(t.Context(), "status")
 				return strings.Contains(string(out), " daemons, 4 run ") && strings.Contains(string(out), " run "+shown+".")
 			})
+		}
+		if d == c.Segments[0] && finish {
 			if _, err := c.Sextant(t.Context(), "cluster", "upgrade"); err != nil {
 				t.Fatal(err)
 			}
