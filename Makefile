@@ -51,8 +51,8 @@ test: ## run the tests that need only Go: no root, no other programs
 test-system: deps ## as root: lint, race detector, real clusters, guests, short torture, some mutants; STEPS picks steps of scripts/test-system
 	scripts/test-system $(or $(STEPS),lint all)
 
-soak: ## as root, for hours, with new seeds: test-soak, bench-size, test-race, test-kubernetes, mutants, crash, sim, backup-model and torture
-	$(MAKE) --keep-going test-soak bench-size test-race test-kubernetes mutants crash sim backup-model torture
+soak: ## as root, for hours, with new seeds: test-soak, bench-size, test-race, test-kubernetes, mutants, crash, sim, backup-model, torture and torture-scale
+	$(MAKE) --keep-going test-soak bench-size test-race test-kubernetes mutants crash sim backup-model torture torture-scale
 
 test-soak: deps ## on an idle machine, run every test but test-kubernetes alone, in its long form and with its time limits
 	@scripts/deps bench # PostgreSQL
@@ -104,6 +104,9 @@ backup-model: ## simulate months of backups for TIME (10m); or replay SEED with 
 HALF = $$(($(or $(MINUTES),30) * 30))s
 torture: deps ## break real clusters for MINUTES (30), half with random faults and half with lasting ones; SEED repeats a plan
 	$(EXPLORE) $(LONG) -tags system ./integration/torture -run '^Test(FrozenPhases|Torture)$$' -torture.time=$(HALF) -frozen.time=$(HALF) -torture.seed=$(or $(SEED),0) -torture.older=$(OLDER)
+
+torture-scale: deps ## overwrite, overfill and damage nearly full disks with 2,000 log files and 200 groups for MINUTES (30); SEED repeats a run
+	$(EXPLORE) $(LONG) -tags system,soak ./integration/torture -run '^TestScaleModel$$' -scale.time=$(or $(MINUTES),30)m -torture.seed=$(or $(SEED),0)
 
 mutants: ## enable each deliberate bug, and require a test to fail; ONLY="a b" picks some
 	$(GO) run ./integration/mutants $(ONLY)

@@ -57,7 +57,8 @@
 // failed run leaves its directory behind. It has the seed, the plan, the logs and data of all
 // daemons, and the history and porcupine's visualization of each bad block.
 //
-// The package has three more tests. One takes a zone and a node down, and compares all six copies
+// The package has four more tests. One is a scale model of nearly full disks, with real counts of
+// groups and log files (scale_test.go). One takes a zone and a node down, and compares all six copies
 // afterward (zone_test.go). One uses a file system as the checker (filesystem_test.go). One moves an
 // exclusive volume between writers during a chapter of faults (takeover_test.go).
 //

@@ -194,6 +194,7 @@ type reserve struct {
 
 type problem struct {
 	Subject, What, Do string
+	Code              metadata.ProblemCode
 	Commands          []string
 	Obstacle          metadata.Obstacle `json:"rebuild_obstacle"`
 }
