@@ -56,10 +56,8 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 		for _, h := range ld.gatewayReport(&v) {
 			behind[h.Segment] = !onlyFull(h)
 		}
-		lastResort := full // gateways upgrade last, and any of them may open a detached volume
-		if l, held := ld.mem.liveLease(v); held && l.level >= fullCopiesLevel {
-			lastResort = critical
-		}
+		l, held := ld.mem.liveLease(v)
+		sparesCritical := !held || l.level >= fullCopiesLevel // any gateway may open a detached volume
 		ld.eachGroup(v.ID, func(pg metadata.PGConfig) {
 			if slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return stuck[s.ID] }) {
 				return // it may never catch up, and no write quorum can be using it
@@ -69,7 +67,11 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 					bad[s.ID] = true
 				}
 			}
-			if whole, needs := copiesLeft(pg, v.Quorum, id, lost, lastResort, bad); whole < needs {
+			whole, needs := copiesLeft(pg, v.Quorum, id, lost, full, bad)
+			if whole >= needs && sparesCritical {
+				whole, needs = copiesLeft(pg, v.Quorum, id, lost, critical, bad)
+			}
+			if whole < needs {
 				if few++; few == 1 {
 					first = fmt.Sprintf("volume %s, group %v would have %d complete copies, and needs %d to write", v.Name, pg.Index, whole, needs)
 				}
@@ -99,8 +101,8 @@ func (ld *Leader) gatewayReport(v *metadata.Volume) []metadata.SegmentHealth {
 	return ld.mem.reportedStatus(*v).Unhealthy
 }
 
-// fullCopiesLevel is the cluster version from which a gateway writes to a full disk as soon as the
-// quorum needs it, unless the disk is critical (H47).
+// fullCopiesLevel is the cluster version from which a gateway prefers other full disks to a critical
+// one (H47).
 const fullCopiesLevel = 8
 
 // fullCopyLag is how far a copy on a full disk may lag and count as complete. Gateways report such a
@@ -114,8 +116,8 @@ func onlyFull(h metadata.SegmentHealth) bool { return h.State == metadata.Full &
 // make a write quorum. It considers only the quorum sets with a copy on node id. A membership
 // change has two sets, old and new, and the numbers are then those of the set with less to spare.
 //
-// The gateway writes to the disks in lastResort only if the other copies, up or down, are too few for
-// a write quorum. Otherwise they do not count.
+// The disks in lastResort count only if the other copies, up or down, are too few for a write quorum.
+// Otherwise the stop would make the group depend on them, so that writes wait or get ENOSPC (H47).
 func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost, lastResort map[block.NodeID]bool, bad map[block.SegmentID]bool) (whole, needs int) {
 	for _, set := range pg.Sets {
 		there, spare, others, has := 0, 0, 0, false

@@ -201,24 +201,32 @@ func TestU24ReportEndsWithItsGateway(t *testing.T) {
 	})
 }
 
-// Two disks are full, so a third may stop only if the gateway would write to them at once.
-func TestU24FullCopyCountsIfItsGatewayUsesIt(t *testing.T) {
+// Full copies count only for a group that is out of room already. Any other would refuse new data once
+// the stopped disk has been absent for half the I/O timeout (H47). A new gateway spares critical disks too.
+func TestU24StopTakesNoRoomFromAGroup(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		for _, c := range []struct {
-			level         uint32
-			critical, may bool
-		}{{fullCopiesLevel, false, true}, {fullCopiesLevel, true, false}, {fullCopiesLevel - 1, false, false}} {
+			level          uint32
+			full, critical int
+			may            bool
+		}{
+			{fullCopiesLevel, 2, 0, false},
+			{fullCopiesLevel - 1, 2, 0, false},
+			{fullCopiesLevel, 3, 0, true},
+			{fullCopiesLevel, 3, 2, false},
+			{fullCopiesLevel - 1, 3, 2, true},
+		} {
 			m := newCaughtUpCase(t)
-			m.renew(open(t, m.c, "v", "g1").Volume.Epoch, metadata.Full, 0, m.daemons[:2]...)
+			m.renew(open(t, m.c, "v", "g1").Volume.Epoch, metadata.Full, 0, m.daemons[:c.full]...)
 			m.n.mem.mu.Lock()
 			l := m.n.mem.mu.leases[m.v.ID]
 			l.level = c.level
 			m.n.mem.mu.leases[m.v.ID] = l
 			m.n.mem.mu.Unlock()
-			for _, d := range m.daemons[:2] {
-				d.Beat(func(h *metadata.Heartbeat) { fullDisk(h); h.Health.Critical = c.critical })
+			for i, d := range m.daemons[:c.full] {
+				d.Beat(func(h *metadata.Heartbeat) { fullDisk(h); h.Health.Critical = i < c.critical })
 			}
-			if reply := m.daemons[2].Beat(wantStop); reply.MayStop != c.may {
+			if reply := m.daemons[5].Beat(wantStop); reply.MayStop != c.may {
 				t.Errorf("%+v: may stop: %v, reason: %q", c, reply.MayStop, reply.Needed)
 			}
 		}
