@@ -26,7 +26,8 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 	}
 	nodes := ld.Nodes(false) // first, so that absent sees a node that registers meanwhile
 	lost, bad := ld.mem.nodesWhere(absent), make(map[block.SegmentID]bool)
-	lost[id] = true
+	down := ld.mem.nodesWhere((*nodeReport).stopped) // unlike lost, without the nodes that are catching up
+	lost[id], down[id] = true, true
 	full := ld.mem.nodesWhere(func(r *nodeReport) bool { return r.last.Health.Fullness >= metadata.DiskFull })
 	critical := ld.mem.nodesWhere(func(r *nodeReport) bool { return r.last.Health.Critical })
 	stuck := make(map[block.SegmentID]bool) // the node's incomplete copies, if its disk is full
@@ -35,9 +36,9 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 	for _, node := range nodes {
 		switch {
 		case !node.Usable():
-			lost[node.ID] = true
+			lost[node.ID], down[node.ID] = true, true
 		case node.Maintenance > 0 && node.ID != id:
-			lost[node.ID] = true
+			lost[node.ID], down[node.ID] = true, true
 			leave = append(leave, string(node.ID))
 		}
 		reports, _ := ld.mem.segmentReports(node.ID)
@@ -59,8 +60,8 @@ func (ld *Leader) checkMayStop(id block.NodeID, volumes []metadata.Volume, absen
 		l, held := ld.mem.liveLease(v)
 		sparesCritical := !held || l.level >= fullCopiesLevel // any gateway may open a detached volume
 		ld.eachGroup(v.ID, func(pg metadata.PGConfig) {
-			if slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return stuck[s.ID] }) {
-				return // it may never catch up, and no write quorum can be using it
+			if slices.ContainsFunc(pg.Segments, func(s metadata.Segment) bool { return stuck[s.ID] }) && keepsQuorumUp(pg, v.Quorum, id, down) {
+				return // the copy may never catch up
 			}
 			for _, s := range pg.Segments {
 				if lags, listed := behind[s.ID]; lags || listed && !full[s.Node] { // or its disk refuses data
@@ -143,6 +144,13 @@ func copiesLeft(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, lost, 
 		}
 	}
 	return whole, needs
+}
+
+// keepsQuorumUp reports whether a write quorum of a group's copies, complete or not, is outside the nodes
+// in down. An incomplete copy still answers fences and renews read leases, and may be about to catch up.
+func keepsQuorumUp(pg metadata.PGConfig, q metadata.Quorum, id block.NodeID, down map[block.NodeID]bool) bool {
+	up, needs := copiesLeft(pg, q, id, down, nil, nil)
+	return up >= needs
 }
 
 // TickEvery is how often the leader commits the passage of time to Raft, while a maintenance

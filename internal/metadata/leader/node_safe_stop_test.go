@@ -146,28 +146,47 @@ func TestU24FullDiskCatchesUp(t *testing.T) {
 	})
 }
 
+// beatBehind sends a heartbeat that reports all of d's copies as catching up, and returns whether d may stop.
+func (m *missingCase) beatBehind(d *daemon, more func(*metadata.Heartbeat)) bool {
+	return d.Beat(func(h *metadata.Heartbeat) {
+		more(h)
+		for _, pg := range m.pgs {
+			i := slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == d.Reg.Node })
+			ref := metadata.SegmentRef{Volume: m.v.ID, PG: pg.Index, Segment: pg.Segments[i].ID}
+			h.Segments = append(h.Segments, metadata.SegmentReport{SegmentRef: ref, State: metadata.ReportCatchingUp})
+		}
+	}).MayStop
+}
+
 // Three disks are behind, so the groups have no quorum. One that is full may never catch up, and may stop.
 func TestU24StuckCopyDoesNotBlockItsOwnStop(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		m := newCaughtUpCase(t)
-		behind := func(d *daemon, more func(*metadata.Heartbeat)) bool {
-			return d.Beat(func(h *metadata.Heartbeat) {
-				more(h)
-				for _, pg := range m.pgs {
-					i := slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == d.Reg.Node })
-					ref := metadata.SegmentRef{Volume: m.v.ID, PG: pg.Index, Segment: pg.Segments[i].ID}
-					h.Segments = append(h.Segments, metadata.SegmentReport{SegmentRef: ref, State: metadata.ReportCatchingUp})
-				}
-			}).MayStop
-		}
 		for _, d := range m.daemons[:3] {
-			behind(d, fullDisk)
+			m.beatBehind(d, fullDisk)
 		}
-		if m.daemons[3].Beat(wantStopWhileFull).MayStop || behind(m.daemons[0], wantStop) {
+		if m.daemons[3].Beat(wantStopWhileFull).MayStop || m.beatBehind(m.daemons[0], wantStop) {
 			t.Error("a complete copy, or one that has room to catch up, may stop")
 		}
-		if !behind(m.daemons[1], wantStopWhileFull) {
+		if !m.beatBehind(m.daemons[1], wantStopWhileFull) {
 			t.Error("a full disk whose copies are incomplete must wait")
+		}
+	})
+}
+
+// Two disks have stopped, so the gateway needs a full one, whatever that disk last reported about its copies.
+func TestU24StuckCopyStaysWhileOthersAreDown(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newCaughtUpCase(t)
+		epoch := open(t, m.c, "v", "g1").Volume.Epoch
+		for _, d := range m.daemons[:2] {
+			if !d.Beat(wantStop).MayStop {
+				t.Fatal("a healthy zone may not stop")
+			}
+		}
+		m.renew(epoch, metadata.Full, 0, m.daemons[2])
+		if m.beatBehind(m.daemons[2], wantStopWhileFull) {
+			t.Error("a third disk may stop")
 		}
 	})
 }
