@@ -402,3 +402,22 @@ func TestH47CriticalCopyIsTheLastResort(t *testing.T) {
 		t.Fatal("three copies with a margin are enough")
 	}
 }
+
+// TestH8FullCopyReportsItsWholeLag checks that the lag of a full copy includes the records that are no
+// longer in memory. The metadata service takes a small lag to mean that the copy keeps up.
+func TestH8FullCopyReportsItsWholeLag(t *testing.T) {
+	w := newHarness(t)
+	w.open()
+	w.m.SetRingLimit(0)
+	w.reportFull(at(1), 5)
+	missed := w.write(1).size() + w.write(1).size()
+	w.collect()
+	w.ack(at(3), 0, 1, 2, 3, 4)
+	if s := w.m.Member(5); s.State != Full || s.Lag != missed {
+		t.Errorf("it has missed %v, and is reported as %+v", missed, s)
+	}
+	w.reportFull(at(3), 5) // it has caught up by gossip
+	if s := w.m.Member(5); s.Lag != 0 {
+		t.Errorf("it has caught up, and is reported as %+v", s)
+	}
+}

@@ -80,7 +80,8 @@ type MemberStatus struct {
 	// the member is reconnecting, because the daemon may have restarted and detected the rollback.
 	WentBack bool
 	// Lag is the number of bytes of records that the member has not acknowledged, counting only
-	// records that the writer still has in memory. LagRecords is the number of those records.
+	// records that the writer still has in memory. LagRecords is the number of those records. For a
+	// Full member, Lag also covers this writer's records that have left memory, and may be too high.
 	Lag        block.ByteCount
 	LagRecords int
 }
@@ -194,6 +195,9 @@ func (m *Machine) Member(i quorum.Member) MemberStatus {
 		first := m.ring.at(k)
 		s.Lag = m.issued - (first.end - first.size())
 		s.LagRecords = m.ring.len() - k
+	}
+	if s.State == Full && mb.scl < m.evicted { // only the lag says whether a full copy keeps up (H8)
+		s.Lag = m.issued - mb.acked
 	}
 	return s
 }
