@@ -245,7 +245,8 @@ func displaces(holder metadata.Served) func(*usedVolume) error {
 	holder.Name, holder.Right = "vm1", metadata.MayWrite
 	return func(u *usedVolume) error {
 		v := u.v
-		defer u.every(metadata.RenewEvery, func() { _ = u.report(v, holder) })() // fails once the volume has moved
+		stop := u.every(metadata.RenewEvery, func() { _ = u.report(v, holder) }) // fails once the volume has moved
+		defer stop()
 		o, err := u.c.OpenVolume(within(u.t), metadata.OpenRequest{Volume: "v", Gateway: v.Gateway + "x", Client: "vm1", Caller: new(vm1(""))})
 		if err == nil {
 			u.v = o.Volume
