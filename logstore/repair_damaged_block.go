@@ -217,8 +217,9 @@ type version struct {
 	// lsn is the LSN that wrote this version of the block, or a later one at which it is still
 	// current. prev is the LSN of the record before lsn, or equals lsn if that is unknown.
 	lsn, prev block.LSN
-	// copied is the highest LSN as of which the segment has copied blocks from a peer.
-	copied block.LSN
+	// copied is the highest LSN as of which the segment has copied blocks from a peer. solid is the
+	// same, but omits a hydration that has not ended, during which the segment has had this floor.
+	copied, solid, floor block.LSN
 }
 
 // versionLocked looks up block b as of the given LSN, without reading the disk.
@@ -236,7 +237,7 @@ func (g *Segment) versionLocked(at block.LSN, b block.Index) (v version) {
 		v.lsn, v.prev = hot.LSN, e.Prev
 		return v
 	}
-	v.settled, v.copied = true, x.Hydration.Newest(0)
+	v.settled, v.copied, v.solid, v.floor = true, x.Hydration.Newest(0), x.Hydration.Lowest(0), x.Chain.Floor()
 	v.lsn = x.Hydration.Newest(x.Chain.Floor())
 	v.prev = v.lsn
 	return v
@@ -264,6 +265,9 @@ func (g *Segment) readVersionLSN(v version) (version, error) {
 			// Garbage collection moved this block without knowing its LSN, so use an upper bound. Older
 			// builds logged the oldest readable LSN, but a block copied from a peer may be newer than that.
 			v.lsn = max(r.Desc.LSN, v.copied)
+			if r.Desc.LSN < v.floor { // not a label from the current hydration
+				v.lsn = max(r.Desc.LSN, v.solid)
+			}
 			v.prev = v.lsn
 		default:
 			v.lsn, v.prev = r.Desc.LSN, r.Desc.Prev

@@ -91,3 +91,22 @@ func TestS5LostBlocksStayLostUntilReplaced(t *testing.T) {
 	must(t, err)
 	wantLost()
 }
+
+// The receiver of a lost run is hydrating when the donor asks it for the block. If it cannot identify
+// its version, the run overwrites that.
+func TestS5HydratingCopySuppliesABlockThatItCopiedEarlier(t *testing.T) {
+	v1 := write(lsn(1, 1), 0, 0, 1)
+	elsewhere := write(lsn(1, 2), v1.LSN, leafBlocks, 1)
+	donor, late := newReplica(t, elsewhere.LSN, v1, elsewhere), newReplica(t, 0)
+	hydrate(t, late.Segment, donor.Segment, -1, func() {})
+	_, err := late.store.cleaner.clean(late.store.files.Load().find(late.mustNewest(0).At.File), nil)
+	must(t, err)
+
+	put(t, donor.Segment, write(lsn(1, 3), elsewhere.LSN, 1, 1), write(lsn(1, 4), lsn(1, 3), leafBlocks, 1))
+	must(t, donor.SetFloor(lsn(1, 4)))
+	must(t, late.BeginHydration())
+	must(t, late.EnqueueCopy(copyRuns(t, donor.Segment, leafBlocks, LeafBlocks)).Wait())
+	if span := donor.beginRepair(t).Span(); late.offer(t, span) != v1.LSN {
+		t.Fatalf("the intact block is refused for %+v", span)
+	}
+}
