@@ -24,7 +24,9 @@ type DamagedBlock struct {
 	Unindexed bool
 	// Certain is set if the block is wrong or missing. Otherwise the disk may only have failed to read it.
 	Certain bool
-	at      format.Location
+	// AsOf is a committed LSN at which the version was current: that of its leaf's last change.
+	AsOf block.LSN
+	at   format.Location
 }
 
 // FindDamaged reads n blocks of one index leaf as ReadSettled does, but one at a time, and returns
@@ -35,13 +37,14 @@ func (g *Segment) FindDamaged(first block.Index, n block.Count) (damaged []Damag
 	dst := ReadResult{Buf: buf.Bytes()}
 	for b := first; b < first+block.Index(n); b++ {
 		var at format.Location
+		var asOf block.LSN
 		dst.reset(g, b)
 		files := g.store.files.Load()
 		err := dst.complete(g.withLeaves(b, 1, mayWait, func() error {
 			if err := g.canServeLeavesLocked(); err != nil {
 				return err
 			}
-			at = g.settledVersionLocked(b).At
+			at, asOf = g.settledVersionLocked(b).At, g.mu.index.SettledUpTo(int(b/leafBlocks))
 			return g.planExceptLocked(files, b, 1, nil, &dst)
 		}))
 		if err == nil {
@@ -53,7 +56,7 @@ func (g *Segment) FindDamaged(first block.Index, n block.Count) (damaged []Damag
 		var d Damage
 		unindexed := at.File == blockmap.LostFile
 		certain := unindexed || errors.As(err, &d) && (d.Kind == DamagePayload || d.Kind == DamageFile)
-		damaged = append(damaged, DamagedBlock{Block: b, Unindexed: unindexed, Certain: certain, at: at})
+		damaged = append(damaged, DamagedBlock{Block: b, Unindexed: unindexed, Certain: certain, AsOf: asOf, at: at})
 	}
 	return damaged, nil
 }

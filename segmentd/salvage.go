@@ -215,6 +215,9 @@ func (q *search) repair(p *wireclient.Conn, b block.Index) error {
 
 // refill repairs the blocks of unknown version, if the peer has all changes to their leaf.
 func (q *search) refill(p *wireclient.Conn, at *wire.Stand) error {
+	if at.Hydrating && !at.Damaged {
+		return q.refillByVersion(p)
+	}
 	var parts []block.Index
 	for _, d := range q.damaged {
 		if d.Unindexed {
@@ -233,4 +236,35 @@ func (q *search) refill(p *wireclient.Conn, at *wire.Stand) error {
 		q.readError = q.readError || at.Here // of any block that is still lost
 	}
 	return nil
+}
+
+// refillByVersion is refill for a hydrating peer, such as the receiver, which refuses a TAKE. It asks
+// for each block as of the leaf's last change (L8).
+func (q *search) refillByVersion(p *wireclient.Conn) error {
+	var runs []logstore.CopyRun
+	for _, d := range q.damaged {
+		if !d.Unindexed {
+			continue
+		}
+		payload, seal, err := p.Version(d.Block, d.AsOf, d.AsOf)
+		switch kind := block.KindOf(err); {
+		case kind == block.NotFound || kind == block.Corrupt:
+			q.readError = q.readError || kind == block.Corrupt
+			continue
+		case err != nil:
+			return err
+		}
+		run := logstore.CopyRun{Block: d.Block, Count: 1, Kind: logstore.RunData, Cut: d.AsOf, MaxLSN: d.AsOf,
+			Sums: []block.Sum{block.Checksum(payload)}, Payload: payload}
+		if !seal.IsZero() {
+			run.Seals = []block.CipherMeta{seal}
+		}
+		runs = append(runs, run)
+	}
+	if len(runs) == 0 {
+		return nil
+	}
+	n, err := q.h.log.Refill(runs)
+	q.s.counters.Mended.Add(uint64(n))
+	return err
 }

@@ -2,6 +2,7 @@ package segmentd
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"syscall"
 	"testing"
@@ -172,4 +173,38 @@ func TestS5CatchUpLosesOnlyTheRottenBlock(t *testing.T) {
 	// A copy that stores the block as lost does not delay the next one.
 	donor.caller = donor.dial()
 	donor.take(wire.SalvageDamaged).sends(wire.RunLost)
+}
+
+// A hydrating copy refuses a TAKE. It may be the receiver, whose block the lost run would overwrite.
+func TestS5DonorRefillsFromAHydratingCopy(t *testing.T) {
+	t.Parallel()
+	for records, want := range map[int]wire.RunKind{2: wire.RunLost, 3: wire.RunData, 4: wire.RunData} {
+		donor, other := unindexedDonor(t), newHolder(t, 4, records, nil)
+		if h, _ := other.segments.find(other.id); h.log.BeginHydration() != nil {
+			t.Fatal("cannot begin to hydrate")
+		}
+		donor.knows(NodeState{}, peersOf(donor.copyOf, other.copyOf)...)
+		donor.take(wire.SalvageDamaged).sends(want) // with two records, it lacks a change to the leaf
+	}
+}
+
+// unindexedDonor returns a copy as of the third of salvageRecords, which has no index entry for block 6.
+func unindexedDonor(t *testing.T) holder {
+	t.Helper()
+	donor, r, cut := newHolder(t, 10, 1, nil), salvageRecords[1], lsn(1, 3)
+	runs := []logstore.CopyRun{
+		{Count: 5, Kind: logstore.RunHole},
+		{Block: 5, Count: 1, Kind: logstore.RunData, Sums: r.Sums[:1], Payload: data('a', 1)},
+		{Block: 6, Count: 1, Kind: logstore.RunLost},
+		{Block: 7, Count: 1, Kind: logstore.RunData, Sums: r.Sums[2:], Payload: data('c', 1)},
+		{Block: 8, Count: logstore.LeafBlocks - 8, Kind: logstore.RunHole},
+	}
+	for i := range runs {
+		runs[i].Cut, runs[i].MaxLSN = cut, cut
+	}
+	h, _ := donor.segments.find(donor.id)
+	if err := errors.Join(h.log.BeginHydration(), h.log.EnqueueCopy(runs).Wait(), h.log.Hydrate(cut)); err != nil {
+		t.Fatal(err)
+	}
+	return donor
 }
