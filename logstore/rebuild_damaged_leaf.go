@@ -337,7 +337,7 @@ func (c *leafScan) run(s *Store, stop <-chan struct{}) error {
 // mayLackRecords reports whether the log is known to have lost something that g may have needed.
 func (g *Segment) mayLackRecords() bool {
 	damage := g.store.Damage()
-	if len(damage) == MaxDamages || slices.ContainsFunc(damage, func(d Damage) bool {
+	if len(damage) >= g.store.cfg.DamageLimit || slices.ContainsFunc(damage, func(d Damage) bool {
 		return d.Kind == DamageBatch || d.Kind == DamageTail || d.Kind == DamageFile || d.Kind == DamageOrphan
 	}) {
 		return true
