@@ -133,7 +133,7 @@ func TestD15RecoveredChangeContinuesWithoutALostCopy(t *testing.T) {
 			t.Fatalf("copy %d is lost: %v", lost, err)
 		}
 		d.next = 2000
-		after := d.atSurvivorsLevel().ok(d.regroup(plan.Lost, plan.Voters)).PG
+		after := d.ok(d.regroup(plan.Lost, plan.Voters)).PG
 		var heard quorum.Votes
 		for i, s := range after.Segments {
 			if s.Node != p.Segments[lost].Node {
