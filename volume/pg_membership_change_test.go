@@ -162,7 +162,13 @@ func (n *node) newest(t *testing.T, made int, blocks block.Count) []byte {
 		t.Fatalf("node %s has no new segment", n.name)
 	}
 	r := logstore.ReadResult{Buf: make([]byte, int(blocks)*block.Size)}
-	if err := g.ReadAt(g.SCL(), 0, blocks, &r); err != nil {
+	var err error
+	// A pull that found the segment empty may begin to copy leaves after the gateway has sent it everything.
+	eventually(t, "the new segment to finish copying leaves", func() bool {
+		err = g.ReadAt(g.SCL(), 0, blocks, &r)
+		return block.KindOf(err) != block.Unavailable
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return slices.Clone(r.Data())
