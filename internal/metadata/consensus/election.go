@@ -218,6 +218,13 @@ func (n *Node) deniesVote(from raft.RPCHeader, term, index uint64) bool {
 	return why != ""
 }
 
+// mayStand reports whether this member, whose log ends at term and index, may ask for votes. Raft's
+// elections stay enabled once the gate has opened, but a caller may report a later committed
+// position afterwards, and the other members may not have heard from that caller.
+func (n *Node) mayStand(term, index uint64) bool {
+	return !n.gate.behind(metadata.Position{Term: metadata.LogTerm(term), Index: metadata.LogIndex(index)})
+}
+
 // cloneCheckTimeout bounds the attempt to reach a member at its previous address.
 const cloneCheckTimeout = 200 * time.Millisecond
 

@@ -136,6 +136,13 @@ func (g *voteGate) whyClosed(end metadata.Position) (why string) {
 	return g.awaitedLocked(end)
 }
 
+// behind reports whether a log that ends at end lacks entries that a caller has seen committed.
+func (g *voteGate) behind(end metadata.Position) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.behindLocked(end)
+}
+
 func (g *voteGate) behindLocked(end metadata.Position) bool {
 	switch {
 	case mutant.On(mutant.VoteForShortLog):

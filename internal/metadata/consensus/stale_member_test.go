@@ -127,6 +127,31 @@ func TestD8LoneMemberWaitsForSegmentDaemons(t *testing.T) {
 	})
 }
 
+// D8: a member learns of a later commit only after it has begun to stand for election. It must not
+// be elected by a member that has not heard of that commit.
+func TestD8CandidateWithdraws(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes, configs := startCluster(t, 3, fastElections)
+		daemons := sixDaemons(t, client(t, addresses(nodes)...))
+		for _, n := range nodes {
+			awaitUpToDate(t, n)
+		}
+		for _, n := range nodes {
+			n.Close()
+		}
+		informed := start(t, configs[0])
+		call(t, informed, daemons...)
+		eventually(t, "it stands", func() bool { return informed.raft.State() == raft.Candidate })
+		informed.gate.recordCall(position(informed.logEnd().Term, informed.logEnd().Index+5), block.DiskID{}, "a client")
+		other := start(t, configs[1])
+		call(t, other, daemons...)
+		eventually(t, "the other may vote", func() bool { return other.gate.whyClosed(other.logEnd()) == "" })
+		if soon(20*configs[0].Timing.Election, func() bool { return informed.gate.isCaughtUp() || other.gate.isCaughtUp() }) {
+			t.Errorf("a member without the committed entries was elected: %v, %v", informed.Err(), other.Err())
+		}
+	})
+}
+
 // D8: a member that lacks committed entries may not stand for election, but still votes. If its
 // leader calls once and then dies, the member forgets that leader, so that a member with all
 // entries can be elected.

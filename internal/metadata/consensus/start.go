@@ -120,7 +120,7 @@ func (n *Node) startRaft(leading chan<- bool) error {
 			Timeout: transportTimeout, Logger: logger, MsgpackUseNewTimeFormat: true,
 		}),
 		filter:    func(request any) (any, bool) { return n.filterRequest(n.background, request) },
-		checkSend: n.watchdog.check, onHigherTerm: n.advanceToTerm, slow: n.needsCloneCheck,
+		checkSend: n.watchdog.check, mayStand: n.mayStand, onHigherTerm: n.advanceToTerm, slow: n.needsCloneCheck,
 		start: n.wg.Go, started: make(chan struct{}), done: make(chan struct{}),
 	}
 	cfg := n.raftConfig()

@@ -19,11 +19,13 @@ import (
 // transport wraps Raft's network transport. It puts a gate in front of incoming heartbeats: Raft
 // handles those on the connections' own goroutines, which its Shutdown does not wait for, and it
 // panics if one of them writes a new term to a closed store. All other incoming requests pass
-// through filter. Before this member sends anything as leader, transport calls checkSend.
+// through filter. Before this member sends anything as leader, transport calls checkSend, and before
+// it asks for a vote, mayStand.
 type transport struct {
 	*raft.NetworkTransport
 
 	checkSend    func() error // returns an error if this member must not send as leader
+	mayStand     func(lastTerm, lastIndex uint64) bool
 	onHigherTerm func(uint64) // called when a reply has a later term than its request
 	filter       func(request any) (answer any, refused bool)
 	slow         func(request any) bool // reports whether filter may take long
@@ -48,11 +50,19 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, r *ra
 
 // RequestVote asks for a vote.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, r *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
+	if !t.mayStand(r.LastLogTerm, r.LastLogIndex) {
+		*answer = raft.RequestVoteResponse{Term: r.Term}
+		return nil
+	}
 	return t.NetworkTransport.RequestVote(id, target(id, to), r, answer)
 }
 
 // RequestPreVote asks whether a member would vote for this one.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, r *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
+	if r.Term > 0 && !t.mayStand(r.LastLogTerm, r.LastLogIndex) { // term 0 is a ping
+		*answer = raft.RequestPreVoteResponse{Term: r.Term}
+		return nil
+	}
 	return t.NetworkTransport.RequestPreVote(id, target(id, to), r, answer)
 }
 
