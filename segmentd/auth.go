@@ -10,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/internal/tlsconn"
@@ -127,7 +128,7 @@ const lingerTime = time.Second
 // input, because closing a TCP socket with unread input can discard that message.
 func (c *conn) linger() {
 	if half, ok := c.nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		_ = c.nc.SetReadDeadline(c.s.clock.Now().Add(lingerTime))
+		_ = c.nc.SetReadDeadline(clock.Deadline(lingerTime))
 		_, _ = io.Copy(io.Discard, io.LimitReader(c.nc, int64(block.MiB)))
 	}
 	c.nc.Close()

@@ -12,6 +12,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/batchwriter"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/internal/tlsconn"
 	"github.com/sextantdisk/sextant/segmentd/segment"
@@ -87,7 +88,7 @@ func (s *Server) serve(from *client) {
 // T27). If tlsErr is not nil, the peer connected without the required TLS, and is sent a refusal
 // that says so.
 func (c *conn) handshake(tlsErr error) error {
-	_ = c.nc.SetDeadline(c.s.clock.Now().Add(helloTimeout))
+	_ = c.nc.SetDeadline(clock.Deadline(helloTimeout))
 	h, meta, err := c.r.Next()
 	if err != nil {
 		return err

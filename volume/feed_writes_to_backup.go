@@ -276,7 +276,7 @@ func (t *Tap) donor(ctx context.Context, i block.PGIndex, upTo block.LSN) (*wire
 			err = failed
 			continue
 		}
-		return wireclient.NewConn(ctx, nc, read, g.identity(r.members[m].ID), t.v.cfg.Pool.cfg.Clock), nil
+		return wireclient.NewConn(ctx, nc, read, g.identity(r.members[m].ID)), nil
 	}
 	return nil, err
 }

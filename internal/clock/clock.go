@@ -50,6 +50,10 @@ func (t realTimer) C() <-chan time.Time        { return t.t.C }
 func (t realTimer) Stop() bool                 { return t.t.Stop() }
 func (t realTimer) Reset(d time.Duration) bool { return t.t.Reset(d) }
 
+// Deadline returns the deadline that a connection needs to time out after d. Connections use the
+// system clock, so a deadline from a fake Clock would pass at an arbitrary moment.
+func Deadline(d time.Duration) time.Time { return time.Now().Add(d) }
+
 // Sleep waits until d has passed on c. It returns false if ctx ends first.
 func Sleep(ctx context.Context, c Clock, d time.Duration) bool {
 	select {

@@ -52,7 +52,7 @@ func (c Call) Dial(ctx context.Context) (nc net.Conn, r *wire.Reader, w wire.Wel
 		return nil, nil, w, block.Wrap(block.Unavailable, err, "node %s", c.Node)
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	_ = conn.SetDeadline(c.Clock.Now().Add(handshakeTimeout))
+	_ = conn.SetDeadline(clock.Deadline(handshakeTimeout))
 	// The certificate must belong to this node's daemon (C6).
 	nc, err = tlsconn.Dial(ctx, c.Certs, conn, certs.Name{Role: certs.Segment, ID: string(c.Node)})
 	if err == nil {
@@ -146,7 +146,6 @@ type Conn struct {
 	Ident wire.Identity
 	nc    net.Conn
 	r     *wire.Reader
-	clock clock.Clock
 	stop  func() bool
 	level wire.Level // the daemon's protocol version
 }
@@ -161,15 +160,15 @@ func Connect(ctx context.Context, to Peer, ident wire.Identity, sender string, c
 		return nil, err
 	}
 	ident.Segment = to.Segment
-	p := NewConn(ctx, nc, r, ident, c)
+	p := NewConn(ctx, nc, r, ident)
 	p.level = welcome.Level
 	return p, nil
 }
 
 // NewConn wraps a connection that Call.Dial has returned, and closes it when ctx ends. The Conn
 // sends only requests that every release supports.
-func NewConn(ctx context.Context, nc net.Conn, r *wire.Reader, ident wire.Identity, c clock.Clock) *Conn {
-	return &Conn{Ident: ident, nc: nc, r: r, clock: c, stop: context.AfterFunc(ctx, func() { nc.Close() })}
+func NewConn(ctx context.Context, nc net.Conn, r *wire.Reader, ident wire.Identity) *Conn {
+	return &Conn{Ident: ident, nc: nc, r: r, stop: context.AfterFunc(ctx, func() { nc.Close() })}
 }
 
 // Close closes the connection.
@@ -180,7 +179,7 @@ func (p *Conn) Close() {
 
 // Send writes a request. Receive returns the replies in the order of the requests.
 func (p *Conn) Send(frame []byte) error {
-	_ = p.nc.SetDeadline(p.clock.Now().Add(replyTimeout))
+	_ = p.nc.SetDeadline(clock.Deadline(replyTimeout))
 	if _, err := p.nc.Write(frame); err != nil {
 		return block.Wrap(block.Unavailable, err, "sending a request to a peer")
 	}
@@ -191,7 +190,7 @@ func (p *Conn) Send(frame []byte) error {
 // the reply has a payload, it is returned in a buffer that the caller must release. Error kinds:
 // any from a refusal, Unavailable.
 func (p *Conn) Receive(t wire.Type) (h wire.Header, meta []byte, buf *slab.Buffer, err error) {
-	_ = p.nc.SetDeadline(p.clock.Now().Add(replyTimeout))
+	_ = p.nc.SetDeadline(clock.Deadline(replyTimeout))
 	h, meta, err = p.r.Next()
 	if err != nil {
 		return h, nil, nil, block.Wrap(block.Unavailable, err, "waiting for %v", t)

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/wire"
 )
 
@@ -25,7 +24,7 @@ func TestL8OlderPeerIsNotAsked(t *testing.T) {
 // The peer replies only when it has all requests, and in reverse order. It refuses one block.
 func TestVersionsTakesOneRoundTrip(t *testing.T) {
 	near, far := net.Pipe()
-	p := NewConn(t.Context(), near, wire.NewReader(near), wire.Identity{}, clock.Real())
+	p := NewConn(t.Context(), near, wire.NewReader(near), wire.Identity{})
 	p.level = wire.VersionsLevel
 	defer p.Close()
 	contents := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, block.Size) }
