@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -295,30 +294,36 @@ func TestIndexOfTenTimesTheLimit(t *testing.T) {
 	disk := memfs.New(0)
 	s := open(t, disk, cfg)
 	var all []*pagedWriter
-	var wg sync.WaitGroup
-	var full atomic.Bool
 	for n := 1; n <= segments; n++ {
-		w, r := newPagedWriter(t, create(t, s, n)), rng(uint64(n))
-		all = append(all, w)
-		wg.Go(func() {
-			for i := range 2 * leaves {
-				w.fillLeaf(i)
-				awaitPager(t, s)
-			}
-			for range 4 * leaves {
-				b := block.Index(r.IntN(2*leaves) * leafBlocks)
-				w.write(b+block.Index(r.IntN(4)), 1)
-				if b = block.Index(r.IntN(2*leaves) * leafBlocks); owner(t, w.g, w.last, b) != w.want[b] {
-					t.Errorf("block %d is not from %v", b, w.want[b])
-				}
-				awaitPager(t, s)
-				full.CompareAndSwap(false, s.Space().Level != SpaceOK)
-			}
-		})
+		all = append(all, newPagedWriter(t, create(t, s, n)))
 	}
-	wg.Wait()
-	if index := block.ByteCount(segments * 2 * leaves * ckpt.LeafSize); index < 10*limit || full.Load() {
-		t.Errorf("with an index of %v and a limit of %v, the store was short of space: %v", index, limit, full.Load())
+	// The limit leaves room for only two leaves above the budget, so the level is checked while no
+	// client is loading one.
+	inParallel := func(step func(w *pagedWriter, n int)) (full bool) {
+		var wg sync.WaitGroup
+		for n, w := range all {
+			wg.Go(func() { step(w, n) })
+		}
+		wg.Wait()
+		awaitPager(t, s)
+		return s.Space().Level != SpaceOK
+	}
+	for i := range 2 * leaves {
+		inParallel(func(w *pagedWriter, _ int) { w.fillLeaf(i) })
+	}
+	full := false
+	for i := range 4 * leaves {
+		full = inParallel(func(w *pagedWriter, n int) {
+			r := rng(uint64(i*segments + n))
+			b := block.Index(r.IntN(2*leaves) * leafBlocks)
+			w.write(b+block.Index(r.IntN(4)), 1)
+			if b = block.Index(r.IntN(2*leaves) * leafBlocks); owner(t, w.g, w.last, b) != w.want[b] {
+				t.Errorf("block %d is not from %v", b, w.want[b])
+			}
+		}) || full
+	}
+	if index := block.ByteCount(segments * 2 * leaves * ckpt.LeafSize); index < 10*limit || full {
+		t.Errorf("with an index of %v and a limit of %v, the store was short of space: %v", index, limit, full)
 	}
 	s = open(t, disk.CrashClone(rng(1), 0), cfg)
 	for n, w := range all {
