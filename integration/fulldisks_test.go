@@ -35,7 +35,7 @@ func TestFullDiskUnderLoad(t *testing.T) {
 	var s status
 	await(t, 30*time.Second, "reported by status", func() bool {
 		s = mustStatus(t, c)
-		return s.problem(node, "full", c.DataDir(small), "delete volumes, trim data") != ""
+		return s.problem(node, "full", c.DataDir(small), "delete volumes", "trim data") != ""
 	})
 	t.Log(s.problem(node))
 	await(t, 30*time.Second, "shown by the gateway", func() bool {

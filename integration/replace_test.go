@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -121,6 +122,26 @@ func (r *replaceFixture) begin(from, to int) {
 	}
 }
 
+// beginPaused is like begin, but pauses daemon to first, so that the replacement cannot finish. On a
+// busy machine, the daemon may count as down before the command arrives. It is then resumed for
+// another attempt.
+func (r *replaceFixture) beginPaused(from, to int) {
+	r.tb.Helper()
+	await(r.tb, time.Minute, "replacing", func() bool {
+		r.up(to)
+		testutil.Must(r.tb, r.daemon(to).Pause())
+		_, err := r.c.Sextant(r.tb.Context(), "pg", "replace", "v", "0", "--segment", r.nodes[from], "--to", r.nodes[to])
+		if err == nil {
+			return true
+		}
+		if r.isUp(to) {
+			r.tb.Fatal(err)
+		}
+		testutil.Must(r.tb, r.daemon(to).Resume())
+		return false
+	})
+}
+
 // replaced waits until daemon to has replaced daemon from.
 func (r *replaceFixture) replaced(from, to int) {
 	r.tb.Helper()
@@ -162,10 +183,12 @@ func (r *replaceFixture) awaitComplete(what string) {
 // up waits until the metadata service reports daemon i as up.
 func (r *replaceFixture) up(i int) {
 	r.tb.Helper()
-	await(r.tb, 30*time.Second, "up", func() bool {
-		out, err := r.c.Sextant(r.tb.Context(), "node", "show", r.nodes[i], "--output", "json")
-		return err == nil && strings.Contains(string(out), `"up": true`)
-	})
+	await(r.tb, 30*time.Second, "up", func() bool { return r.isUp(i) })
+}
+
+func (r *replaceFixture) isUp(i int) bool {
+	out, err := r.c.Sextant(r.tb.Context(), "node", "show", r.nodes[i], "--output", "json")
+	return err == nil && strings.Contains(string(out), `"up": true`)
 }
 
 // digest returns the checksum of n bytes of the volume.
@@ -224,11 +247,7 @@ func TestR26SegmentsAreReplacedUnderLoad(t *testing.T) {
 	runFor(t, tester, 500)
 
 	e, g = r.member(1), r.free(1)
-	r.up(g)
-	if err := r.daemon(g).Pause(); err != nil { // so that it cannot finish before it is killed
-		t.Fatal(err)
-	}
-	r.begin(e, g)
+	r.beginPaused(e, g)
 	await(t, time.Minute, "both quorum sets are reported", func() bool { return len(r.show().Sets) == 2 })
 	r.daemon(g).Kill()
 	runFor(t, tester, 500)
@@ -239,10 +258,7 @@ func TestR26SegmentsAreReplacedUnderLoad(t *testing.T) {
 
 	from, to = r.member(0), r.free(0)
 	r.daemon(from).Kill()
-	if err := r.daemon(to).Pause(); err != nil {
-		t.Fatal(err)
-	}
-	r.begin(from, to)
+	r.beginPaused(from, to)
 	if _, err := r.c.Sextant(t.Context(), "pg", "replace", "v", "0", "--cancel"); err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ var buildCommit, install = cluster.BuildCommit, cluster.Install
 // data directories without harming them.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	finishUpgrade(t, buildReleased(t), "an older release", "segment configuration has format 2")
+	finishUpgrade(t, buildReleased(t), "an older release", "log format 5 is newer than the 3")
 }
 
 func TestRollingUpgradeFromLastRelease(t *testing.T) {
