@@ -36,7 +36,7 @@ func checkSafeStopFlags(c *cli.Context) error {
 }
 
 // stopCheckpointTimeout limits the checkpoint before a stop. With the 25 s that closing may take, it
-// stays below the 90 s after which systemd kills a daemon. It is enough for the whole index of a
+// stays below TimeoutStopSec in the systemd unit. It is enough for the whole index of a
 // disk of 8 TB, 19 GB, at 320 MB/s.
 const stopCheckpointTimeout = time.Minute
 

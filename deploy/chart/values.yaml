@@ -37,6 +37,7 @@ disks:
   # in a zone.
   maxUnavailable: auto
   # A terminating disk keeps serving while a write quorum needs it, for at most this long (7 days).
+  # It first saves its index, which takes up to 60 s of that.
   terminationGracePeriodSeconds: 604800
   priorityClassName: system-cluster-critical
   # A daemon sizes its index cache by its memory limit: see docs/operating/sizing.md.
