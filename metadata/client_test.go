@@ -88,19 +88,18 @@ func (m *member) calls() int {
 	return m.mu.calls
 }
 
-// refuses returns the error of a call that m refuses until its deadline. The deadline doubles until
-// m has been asked twice, which proves that the client has received a refusal.
-func (m *member) refuses(t *testing.T, c *metadata.Client) (err error) {
-	for limit, calls := 100*time.Millisecond, 0; calls < 2 && limit < time.Minute; limit *= 2 {
-		ctx, cancel := context.WithTimeout(t.Context(), limit)
-		before := m.calls()
-		_, err = c.Volumes(ctx)
-		calls = m.calls() - before
-		cancel()
-		if err == nil {
-			break
-		}
-	}
+func (m *member) setAnswer(answer func(call int) error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.answer = answer
+}
+
+// callBriefly returns the error of a call with a deadline of testTimeout. Only on synctest's clock is
+// that certain to be enough for a member's answer.
+func callBriefly(t *testing.T, c *metadata.Client) error {
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	_, err := c.Volumes(ctx)
 	return err
 }
 
@@ -136,10 +135,13 @@ func dial(t *testing.T, opts metadata.Options, addrs ...string) *metadata.Client
 
 func always(err error) func(int) error { return func(int) error { return err } }
 
-func TestClientFollowsTheLeader(t *testing.T) {
-	leader := newMember(t, always(nil))
-	follower := newMember(t, always(&metadata.Redirect{Leader: leader.addr, Reason: "not me"}))
-	c := dial(t, metadata.Options{}, follower.addr)
+func TestClientFollowsTheLeader(t *testing.T) { synctest.Test(t, testClientFollowsTheLeader) }
+
+func testClientFollowsTheLeader(t *testing.T) {
+	network := memNetwork{}
+	leader := network.newMember(t, "127.0.0.1:1", always(nil))
+	follower := network.newMember(t, "127.0.0.1:2", always(&metadata.Redirect{Leader: leader.addr, Reason: "not me"}))
+	c := dial(t, metadata.Options{Dialer: network.dial}, follower.addr)
 	for range 3 {
 		if _, err := c.Volumes(t.Context()); err != nil {
 			t.Fatal(err)
@@ -211,8 +213,12 @@ func testHungMemberIsTriedLast(t *testing.T) {
 // TestCanceledCallDoesNotMarkMemberHung checks that a member does not count as hung when the caller
 // cancels a call.
 func TestCanceledCallDoesNotMarkMemberHung(t *testing.T) {
-	asked, over := make(chan struct{}), make(chan struct{})
-	leader := newMember(t, func(call int) error {
+	synctest.Test(t, testCanceledCallDoesNotMarkMemberHung)
+}
+
+func testCanceledCallDoesNotMarkMemberHung(t *testing.T) {
+	network, asked, over := memNetwork{}, make(chan struct{}), make(chan struct{})
+	leader := network.newMember(t, "127.0.0.1:1", func(call int) error {
 		if call == 1 {
 			close(asked)
 			<-over
@@ -220,8 +226,8 @@ func TestCanceledCallDoesNotMarkMemberHung(t *testing.T) {
 		return nil
 	})
 	t.Cleanup(func() { close(over) })
-	other := newMember(t, always(&metadata.Redirect{Leader: leader.addr, Reason: "does not lead"}))
-	c := dial(t, metadata.Options{Attempt: 4 * time.Second}, leader.addr, other.addr)
+	other := network.newMember(t, "127.0.0.1:2", always(&metadata.Redirect{Leader: leader.addr, Reason: "does not lead"}))
+	c := dial(t, metadata.Options{Attempt: 4 * time.Second, Dialer: network.dial}, leader.addr, other.addr)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		<-asked
@@ -265,13 +271,16 @@ func TestClientRepeatsUntilThereIsALeader(t *testing.T) {
 	}
 }
 
-func TestClientGivesUpWithItsContext(t *testing.T) {
-	m := newMember(t, always(&metadata.Redirect{Reason: "no leader yet"}))
-	err := m.refuses(t, dial(t, metadata.Options{}, m.addr))
+func TestClientGivesUpWithItsContext(t *testing.T) { synctest.Test(t, testClientGivesUpWithItsContext) }
+
+func testClientGivesUpWithItsContext(t *testing.T) {
+	network := memNetwork{}
+	m := network.newMember(t, "127.0.0.1:1", always(&metadata.Redirect{Reason: "no leader yet"}))
+	err := callBriefly(t, dial(t, metadata.Options{Dialer: network.dial}, m.addr))
 	if !errors.Is(err, block.Unavailable) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no leader yet") {
 		t.Fatal(err)
 	}
-	_, err = dial(t, metadata.Options{Timeout: 50 * time.Millisecond}, m.addr).Volumes(t.Context())
+	_, err = dial(t, metadata.Options{Timeout: 50 * time.Millisecond, Dialer: network.dial}, m.addr).Volumes(t.Context())
 	if !errors.Is(err, block.Unavailable) {
 		t.Fatalf("without a deadline: %v", err)
 	}

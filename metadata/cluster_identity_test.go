@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/grpc"
 	grpcmd "google.golang.org/grpc/metadata"
@@ -112,11 +113,15 @@ func TestD7ClientRemembersTheHighestPosition(t *testing.T) {
 
 // D7: the client ignores any answer from a member of another cluster, and moves on to the members
 // of its own.
-func TestD7OtherClustersAreIgnored(t *testing.T) {
-	stranger, own := newMember(t, always(block.Errorf(block.NotFound, "volume v was deleted"))), newMember(t, always(nil))
+func TestD7OtherClustersAreIgnored(t *testing.T) { synctest.Test(t, testD7OtherClustersAreIgnored) }
+
+func testD7OtherClustersAreIgnored(t *testing.T) {
+	network := memNetwork{}
+	stranger := network.newMember(t, "127.0.0.1:1", always(block.Errorf(block.NotFound, "volume v was deleted")))
+	own := network.newMember(t, "127.0.0.1:2", always(nil))
 	stranger.heading(metadata.Heading{Cluster: theirs, Position: at(9, 9)})
 	own.heading(metadata.Heading{Cluster: ours, Position: at(1, 1)})
-	c := dial(t, metadata.Options{}, stranger.addr, own.addr)
+	c := dial(t, metadata.Options{Dialer: network.dial}, stranger.addr, own.addr)
 	c.SetSeen(ours, at(1, 1))
 	for range 3 {
 		if _, err := c.Volumes(t.Context()); err != nil {
@@ -127,9 +132,9 @@ func TestD7OtherClustersAreIgnored(t *testing.T) {
 		t.Fatalf("the stranger was asked %d times, our member %d times, seen %v", stranger.calls(), own.calls(), p)
 	}
 	// A member of its own cluster has answered before, so the outage may be temporary.
-	alone := newMember(t, always(nil))
+	alone := network.newMember(t, "127.0.0.1:3", always(nil))
 	alone.heading(metadata.Heading{Cluster: ours})
-	c = dial(t, metadata.Options{Timeout: testTimeout}, alone.addr)
+	c = dial(t, metadata.Options{Timeout: testTimeout, Dialer: network.dial}, alone.addr)
 	if _, err := c.Volumes(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -155,14 +160,20 @@ func TestD7OnlyOtherClustersAnswer(t *testing.T) {
 // D8: segment daemons send their listings to a member that is recovering lost metadata only if no
 // leader has answered for a while.
 func TestD8NothingIsListedWhileThereIsALeader(t *testing.T) {
-	m := newMember(t, always(&metadata.Redirect{Reason: "is recovering"}))
+	synctest.Test(t, testD8NothingIsListedWhileThereIsALeader)
+}
+
+func testD8NothingIsListedWhileThereIsALeader(t *testing.T) {
+	network := memNetwork{}
+	opts := metadata.Options{Dialer: network.dial}
+	m := network.newMember(t, "127.0.0.1:1", always(&metadata.Redirect{Reason: "is recovering"}))
 	ask := func(c *metadata.Client) {
 		t.Helper()
-		if m.refuses(t, c) == nil {
+		if callBriefly(t, c) == nil {
 			t.Error("a recovering member has answered")
 		}
 	}
-	fresh, served := dial(t, metadata.Options{}, m.addr), dial(t, metadata.Options{}, m.addr)
+	fresh, served := dial(t, opts, m.addr), dial(t, opts, m.addr)
 	ask(fresh)
 	if fresh.WantsLists() {
 		t.Error("no member has asked for lists")
@@ -172,11 +183,11 @@ func TestD8NothingIsListedWhileThereIsALeader(t *testing.T) {
 	if !fresh.WantsLists() {
 		t.Error("a member has asked for lists")
 	}
-	m.mu.answer = always(nil)
+	m.setAnswer(always(nil))
 	if _, err := served.Volumes(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	m.mu.answer = always(&metadata.Redirect{Reason: "is recovering"})
+	m.setAnswer(always(&metadata.Redirect{Reason: "is recovering"}))
 	ask(served)
 	if served.WantsLists() {
 		t.Error("a leader has just answered")
