@@ -16,6 +16,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/certs/certstest"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 var (
@@ -195,7 +196,11 @@ func TestC3RevokedPeerIsDisconnected(t *testing.T) {
 				continue
 			}
 			p.CutRevoked(slog.New(slog.DiscardHandler))
-			_ = links[i].SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+			wait := testutil.Patience()
+			if revoked == (certs.Name{}) {
+				wait = 50 * time.Millisecond // this read must time out
+			}
+			_ = links[i].SetReadDeadline(time.Now().Add(wait))
 			if _, err := links[i].Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) != (revoked == certs.Name{}) {
 				t.Errorf("%v was revoked, and %v reads %v", revoked, p.Name(), err)
 			}

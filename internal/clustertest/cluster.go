@@ -83,6 +83,9 @@ func (c *Cluster) start(ctx context.Context, o Options) (err error) {
 			return err
 		}
 		c.configs, c.members, c.Metadata = append(c.configs, cfg), append(c.members, n), append(c.Metadata, n.Addr())
+		if err := awaitVoter(ctx, n); err != nil {
+			return err
+		}
 	}
 	if c.Client, err = metadata.Dial(c.Metadata, metadata.Options{Timeout: testutil.Patience()}); err != nil {
 		return err
@@ -107,6 +110,13 @@ func (c *Cluster) start(ctx context.Context, o Options) (err error) {
 		c.stops = append(c.stops, g.Close)
 	}
 	return err
+}
+
+// awaitVoter waits until a new member votes. Before that, stopping another one could cost the majority.
+func awaitVoter(ctx context.Context, n *raftnode.Node) error {
+	ctx, cancel := context.WithTimeout(ctx, testutil.Patience())
+	defer cancel()
+	return n.AwaitReady(ctx)
 }
 
 func (c *Cluster) memberConfig(i int) (raftnode.Config, error) {
