@@ -64,6 +64,9 @@ func startMemberWaitReporter(d *daemon, join []string) *waitReporter {
 	return w.start(d.c.Context)
 }
 
+// memberTiming is a test hook. The zero value selects the defaults.
+var memberTiming raftnode.Timing
+
 func runMetadata(c *cli.Context) error {
 	d, err := newDaemon(c)
 	if err != nil {
@@ -75,6 +78,7 @@ func runMetadata(c *cli.Context) error {
 		ID:      metadata.MemberID(c.String("id")), Dir: c.String("data"), Listen: c.String("listen"),
 		RaftListen: c.String("raft"), Advertise: c.String("advertise"),
 		Bootstrap: c.Bool("bootstrap"), Join: listValue(c, "join"), Alone: c.Bool("alone"), Peers: d.peers, Logger: d.log,
+		Timing: memberTiming,
 	}
 	if older := c.String("accept-older"); older != "" {
 		at, err := metadata.ParsePosition(older)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/integration/cluster"
+	"github.com/sextantdisk/sextant/internal/metadata/metadatatest"
 )
 
 // TestSystemdIsNotified checks the notifications for a systemd unit of Type=notify. A daemon
@@ -49,7 +50,7 @@ func TestSystemdIsNotified(t *testing.T) {
 		})
 	}
 
-	member := daemon("metadata", "--id", "m1", "--data", "m1", "--listen", "127.0.0.1:0", "--bootstrap")
+	member := daemon("metadata", "--id", "m1", "--data", "m1", "--listen", metadatatest.FreeAddress(t), "--bootstrap")
 	if err := member.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}

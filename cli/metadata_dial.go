@@ -24,9 +24,11 @@ const (
 	// maxReasonAge is how long the error of a failed metadata call is shown as the reason for waiting.
 	// It covers one attempt and the pause after it.
 	maxReasonAge = 6 * time.Second
-	// probeTimeout bounds a probe for whether anything listens on an address.
-	probeTimeout = 500 * time.Millisecond
 )
+
+// probeTimeout bounds a probe that only improves a message, such as whether anything listens on an
+// address. Tests lengthen it.
+var probeTimeout = 500 * time.Millisecond
 
 // failureCause is why a call did not reach the metadata leader.
 type failureCause int

@@ -107,8 +107,14 @@ func TestReportWithoutLeader(t *testing.T) {
 	})
 	c.StopMember(t, 0)
 	c.StopMember(t, 1)
-	name := sextantIn(t, dir)("report", "--timeout", "4s", "--metadata", c.Metadata[2])
-	files := readBundle(t, filepath.Join(dir, name), map[string]string{"report.json": `"complete": false`, "members.json": `"applied"`})
+	path := filepath.Join(dir, "report.tar.gz")
+	// A member that takes over a second to accept the connection counts as down.
+	testutil.Eventually(t, "a report from the last member", func() bool {
+		out, err := exec.CommandContext(t.Context(), "sextant", "report", "--out", path, "--timeout", "4s", "--metadata", c.Metadata[2]).CombinedOutput()
+		t.Logf("%s", out)
+		return err == nil
+	})
+	files := readBundle(t, path, map[string]string{"report.json": `"complete": false`, "members.json": `"applied"`})
 	if n := strings.Count(files["members.json"], `"error"`); n != 2 {
 		t.Errorf("%d members are reported as down, want 2:\n%s", n, files["members.json"])
 	}

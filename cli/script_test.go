@@ -42,9 +42,20 @@ func (c leakCheckedMain) Run() int {
 	return 0
 }
 
+// stallTimeout replaces product timeouts that are not the subject of a test. It outlasts a stall of a
+// busy machine, but not the 10 s that an admin command may take.
+const stallTimeout = 6 * time.Second
+
+// steadyLeaderVariable gives a script's metadata members an election timeout of stallTimeout.
+const steadyLeaderVariable = "SCRIPT_STEADY_LEADER"
+
 // TestMain makes the test binary act as the sextant command in scripts.
 func TestMain(m *testing.M) {
 	cli.CheckOutputs()
+	cli.SetProbeTimeout(stallTimeout)
+	if os.Getenv(steadyLeaderVariable) != "" {
+		cli.SetElectionTimeout(stallTimeout)
+	}
 	testscript.Main(leakCheckedMain{m}, map[string]func(){
 		"sudo": runInForeground,
 		"tini": runInForeground,
@@ -116,8 +127,9 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 	if d == nil {
 		d = cluster.NewDaemon(cluster.Spec{
 			Name: name, Binary: ds.binary, LogPath: filepath.Join(ds.dir, name+".log"),
-			Args: func(func(string) string) []string { return withReservedPorts(ts, args[1:]) },
-			Dir:  ds.dir, Env: scriptEnv(ts, "SEXTANT_METADATA", "SEXTANT_ZONE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_EC2_METADATA_DISABLED"),
+			Args: func(func(string) string) []string { return withLongerHold(withReservedPorts(ts, args[1:])) },
+			Dir:  ds.dir, Env: scriptEnv(ts, steadyLeaderVariable, "SEXTANT_METADATA", "SEXTANT_ZONE",
+				"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_EC2_METADATA_DISABLED"),
 		})
 		ds.byName[name] = d
 		ts.Defer(func() {
@@ -143,6 +155,15 @@ func withReservedPorts(ts *testscript.TestScript, args []string) []string {
 		if a == "127.0.0.1:0" {
 			args[i] = reservePort(ts)
 		}
+	}
+	return args
+}
+
+// withLongerHold raises --hold 1s to stallTimeout. A script shortens the I/O timeout for a request that
+// must fail, but the timeout also applies to the requests that must succeed.
+func withLongerHold(args []string) []string {
+	if i := slices.Index(args, "--hold") + 1; i > 0 && i < len(args) && args[i] == "1s" {
+		args[i] = stallTimeout.String()
 	}
 	return args
 }

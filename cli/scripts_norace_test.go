@@ -5,6 +5,8 @@ package cli_test
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -21,7 +23,7 @@ import (
 //	daemon NAME [ARGS...]         start sextant (or cluster.BinaryEnv) in the background, and set
 //	                              NAME_listen, NAME_http, ... from its ready line. 127.0.0.1:0
 //	                              becomes a port that stays reserved after the daemon exits.
-//	                              Without ARGS, restart the daemon
+//	                              --hold 1s becomes stallTimeout. Without ARGS, restart the daemon
 //	port NAME...                  set each variable to a reserved address, for daemons that must
 //	                              know it in advance
 //	kill-daemon NAME              kill the daemon, as a power failure would
@@ -39,6 +41,10 @@ func TestScripts(t *testing.T) {
 	files, path := scripts(t)
 	runScripts(t, files, path)
 }
+
+// steadyLeaderScripts are the work directories of the scripts which expect that the first of several
+// members remains the leader.
+var steadyLeaderScripts = []string{"script-certs", "script-member"}
 
 // runScripts runs files with path as their PATH, and with the NAME=VALUE pairs of env.
 func runScripts(t *testing.T, files []string, path string, env ...string) {
@@ -59,6 +65,9 @@ func runScripts(t *testing.T, files []string, path string, env ...string) {
 			e.Setenv("PATH", path)
 			if race := os.Getenv("GORACE"); race != "" {
 				e.Setenv("GORACE", race)
+			}
+			if slices.Contains(steadyLeaderScripts, filepath.Base(e.WorkDir)) {
+				e.Setenv(steadyLeaderVariable, "1")
 			}
 			e.Setenv("CERTS", certs)
 			e.Values[daemonsKey{}] = &daemons{binary: binary, dir: e.WorkDir, byName: map[string]*cluster.Daemon{}}
