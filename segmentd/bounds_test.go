@@ -35,7 +35,11 @@ func TestB6RepliesToAStalledReaderAreBounded(t *testing.T) {
 	const each = 64 * block.Size
 	taken := 0
 	for {
-		_ = near.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
+		wait := 200 * time.Millisecond
+		if taken*each < int(replyBytes) { // the daemon must take this one
+			wait = testTimeout
+		}
+		_ = near.SetWriteDeadline(time.Now().Add(wait))
 		_, err := near.Write(read(1, lsn(1, 2), 0, 64))
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			break
@@ -187,8 +191,7 @@ func TestHeartbeats(t *testing.T) {
 	c.refused(block.NotFound)
 
 	d.reg.set(func() { d.reg.beat = block.Errorf(block.Mismatch, "boot 2 has registered") })
-	beat()
-	<-d.Done()
+	d.pass("the daemon stops", heartbeatEvery, func() bool { return d.ctx.Err() != nil })
 	if err := d.Err(); !errors.Is(err, block.Unavailable) || errors.Is(err, block.Mismatch) { // a restart may succeed
 		t.Errorf("ended with %v", err)
 	}

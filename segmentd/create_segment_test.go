@@ -44,6 +44,7 @@ func TestR28DroppedSegmentIsNotRecreated(t *testing.T) {
 	c := d.dial()
 	c.send(join(1))
 	c.ack()
+	eventually(t, "the first heartbeat, which must not report the drop", func() bool { return d.reg.heard() > 0 })
 	d.segments.drop([]SegmentRef{mineRef})
 	// The metadata service does not know of the drop yet, and still lists the segment.
 	c.send(join(1))

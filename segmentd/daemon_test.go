@@ -35,7 +35,7 @@ var (
 	mine    = block.SegmentID{3}
 )
 
-const testTimeout = 20 * time.Second
+var testTimeout = testutil.Patience()
 
 // registry is a fake metadata service whose replies the test controls.
 type registry struct {
@@ -55,6 +55,7 @@ type registry struct {
 	page       block.PGIndex                                       // how many groups after the first PeersWithin returns
 	groups     block.PGIndex                                       // the volume's number of groups; 0 for unlimited
 	lookups    int                                                 // calls of PeersWithin
+	noGossip   bool                                                // PeersWithin fails
 	older      *Older                                              // returned by Register until the segments are marked stale
 	placed     func(ref SegmentRef, epoch block.VolumeEpoch) error // nil allows every segment
 }
@@ -129,6 +130,9 @@ func (r *registry) PeersWithin(_ context.Context, _ block.VolumeID, first, last 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lookups++
+	if r.noGossip {
+		return nil, 0, block.Errorf(block.Unavailable, "no leader")
+	}
 	upTo := min(last, first+r.page)
 	groups := map[block.PGIndex][]wireclient.Peer{}
 	for i := first; i <= upTo && (r.groups == 0 || i < r.groups); i++ {

@@ -98,6 +98,7 @@ func TestS3PausedProcessIsNoDiskFailure(t *testing.T) {
 	release, calls := d.stall(), d.faults.Calls(faultfs.Sync)
 	c.send(records(1, record(lsn(1, 2), lsn(1, 1), 5, data('a', 2))))
 	d.flushing(calls)
+	eventually(t, "no request for a second check", func() bool { return len(d.Server.disk.checkNow) == 0 })
 	d.clock.Advance(2 * logstore.DeadFlush)
 	if err := d.clock.AwaitDue(t.Context(), watchEvery); err != nil { // the first check has run
 		t.Fatal(err)
@@ -157,6 +158,9 @@ func TestS3AcksReportAFullDisk(t *testing.T) {
 			t.Fatalf("record %d was not taken: %+v", n+1, a)
 		}
 		full = a.Full
+		if d.Store().Space().Level == logstore.SpaceFull { // the file has room for only a few more
+			eventually(t, "the daemon to notice", d.Server.disk.fullness.full.Load)
+		}
 	}
 	if space := d.Store().Space(); space.Level != logstore.SpaceFull || d.Report().Space.Level != logstore.SpaceFull {
 		t.Fatalf("after %d records: %+v", n, space)

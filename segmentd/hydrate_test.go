@@ -95,10 +95,11 @@ func peersOf(copies ...*copyOf) (all []wireclient.Peer) {
 	return all
 }
 
-// pulledFrom makes c catch up, naming the first donor, and waits until it has finished.
+// pulledFrom makes c catch up, naming the first donor, and waits until it has finished. It turns
+// gossip off, because a CATCHUP gets no reply while a pull that gossip has started is running.
 func (c *copyOf) pulledFrom(upTo block.LSN, donors ...*copyOf) wire.Ack {
 	c.daemon.t.Helper()
-	c.reg.set(func() { c.reg.peers = peersOf(append(donors, c)...) })
+	c.reg.set(func() { c.reg.peers, c.reg.noGossip = peersOf(append(donors, c)...), true })
 	p := peersOf(donors[0])[0]
 	m := wire.CatchUp{Identity: c.ident(), UpTo: upTo, DonorSegment: p.Segment, DonorDisk: p.Disk, DonorNode: p.Node, DonorAddress: p.Address}
 	c.send(m.Append(nil, 8))

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
@@ -17,9 +16,7 @@ import (
 // probes that time out take longer than that, so they must not delay the others.
 func TestL6HungPeerDelaysNoOtherProbe(t *testing.T) {
 	t.Parallel()
-	d := prepare(t, memfs.New(0))
-	d.clock.Advance(time.Minute) // probes time out by this clock
-	d.start()
+	d := daemonOn(t, memfs.New(0))
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.Must(t, err)
 	defer ln.Close()

@@ -172,6 +172,8 @@ func TestR2FenceIsOrderedWithWrites(t *testing.T) {
 	former.send(records(1, record(lsn(1, 2), lsn(1, 1), 0, data('a', 1))))
 	d.flushing(flushes)
 	successor.send(join(2))
+	h, _ := d.segments.find(mine)
+	eventually(t, "the fence to be admitted", func() bool { return h.identity().Epoch == 2 })
 	successor.expectNoReply()
 	release()
 	if a := successor.ack(); a.SCL != lsn(1, 2) || a.Epoch != 2 {
