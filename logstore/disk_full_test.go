@@ -221,9 +221,9 @@ func TestT29SmallStoreBecomesFull(t *testing.T) {
 				must(t, g.SetFloor(g.SCL()))
 			}
 			awaitCleanerIdle(t, s)
+			must(t, s.Close()) // a stalled cleaner also looks idle, and may yet change the counts
 			checkLedger(t, s)
 			p.Release()
-			must(t, s.Close())
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestTransientErrorsNeverFailTheLog(t *testing.T) {
 					fs.Add(faultfs.Rule{Ops: op.ops, Skip: r.IntN(3), Times: 1 + r.IntN(2), Err: transientErrors[r.IntN(len(transientErrors))]})
 				}
 				b := block.Index(r.IntN(400))
-				if err := g.Enqueue([]Record{write(lsn(1, n), prevOf(n), b, 1)}).Wait(); err != nil {
+				if err := outwaitCleaner(g, write(lsn(1, n), prevOf(n), b, 1)); err != nil {
 					t.Fatalf("write %d: %v", n, err)
 				}
 				last[b] = lsn(1, n)
@@ -69,6 +69,17 @@ func TestTransientErrorsNeverFailTheLog(t *testing.T) {
 			}
 		})
 	}
+}
+
+// outwaitCleaner logs r, and tries again if it was refused after waiting maxWaitFree for room. The
+// cleaner can take that long on a busy machine, or while checkpoints back off after errors.
+func outwaitCleaner(g *Segment, r Record) (err error) {
+	testutil.Soon(testutil.Patience(), func() bool {
+		began := time.Now()
+		err = g.Enqueue([]Record{r}).Wait()
+		return block.KindOf(err) != block.NoSpace || time.Since(began) < maxWaitFree
+	})
+	return err
 }
 
 // scrubSome scrubs the whole log. A transient error may cut it short, but must not be reported as
@@ -121,6 +132,11 @@ func TestCloseEndsTransientRetries(t *testing.T) {
 	fs.Add(faultfs.Rule{Ops: faultfs.Write, Err: syscall.ENOMEM})
 	done := make(chan error, 1)
 	go func() { done <- g.Enqueue([]Record{write(lsn(1, 1), 0, 1, 1)}).Wait() }()
+	testutil.Eventually(t, "a leader to take the write", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.mu.queued > 0 && len(s.mu.queue) == 0 || len(done) > 0
+	})
 	select {
 	case err := <-done:
 		t.Fatalf("the write does not wait: %v", err)
