@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sextantdisk/sextant/attach/greet"
 	"github.com/sextantdisk/sextant/integration/cluster"
@@ -33,7 +34,11 @@ func TestA7VolumeFollowsItsClient(t *testing.T) {
 	if err := here.Write(pattern(3), 0); err == nil {
 		t.Error("the former gateway still writes")
 	}
-	guest := dial(t, c.URI(1, "v"))
+	guest, m := dial(t, c.URI(1, "v")), client(t, c)
+	await(t, time.Minute, "reported with both clients", func() bool {
+		v, err := m.Volume(t.Context(), "v")
+		return err == nil && v.Connected.Any() && v.Connected.Total == 2
+	})
 	if conn, err := stamp.Dial(t.Context(), c.URI(0, "v/web1")); err == nil {
 		conn.Close()
 		t.Error("a gateway with another client loses the volume")
@@ -54,7 +59,9 @@ func TestB5GatewayUsesTheClientsIOTimeout(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Extra: extra})
 	for _, volume := range []string{"patient", "one", "other"} {
 		mustCreate(t, c, volume)
-		mustWrite(t, dial(t, c.URI(0, volume)), 1)
+		conn := dial(t, c.URI(0, volume))
+		// Placing and opening a group can take longer than this I/O timeout.
+		await(t, time.Minute, "written", func() bool { return conn.Write(pattern(1), 0) == nil })
 	}
 	patient := dial(t, c.URI(0, "patient/web1%3Fpatience=1h"))
 	for _, d := range c.Segments[:3] {

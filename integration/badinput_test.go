@@ -264,15 +264,16 @@ func fillDisk(tb testing.TB, dir string) (empty func()) {
 	}
 }
 
-// full starts a cluster in which some segment daemons have their own small disks.
-func full(t *testing.T, disks int, size block.ByteCount) (*cluster.Cluster, *stamp.Tester) {
+// full starts a cluster in which some segment daemons have their own small disks. gateway holds
+// the gateway's flags.
+func full(t *testing.T, disks int, size block.ByteCount, gateway ...string) (*cluster.Cluster, *stamp.Tester) {
 	t.Helper()
 	dir := t.TempDir()
 	for i := range disks {
 		smallDisk(t, filepath.Join(dir, fmt.Sprintf("segment-%d", i)), size)
 	}
 	c := cluster.Start(t, cluster.Options{Dir: dir, Extra: map[string][]string{
-		"segment": {"--log-file-size", "4MiB"}, "nbd": {"--hold", "2s"},
+		"segment": {"--log-file-size", "4MiB"}, "nbd": gateway,
 	}})
 	mustCreate(t, c, "v")
 	tester, err := stamp.New(stamp.Config{URI: c.URI(0, "v"), Writer: 1, Seed: 5, Blocks: 2048, Depth: 8})
@@ -335,7 +336,7 @@ func TestOneDiskFull(t *testing.T) {
 // no daemon exits. Writes resume once space is freed.
 func TestAllDisksFull(t *testing.T) {
 	t.Parallel()
-	c, tester := full(t, 6, 64*block.MiB)
+	c, tester := full(t, 6, 64*block.MiB, "--hold", "2s")
 	// Keep the volume open. Reopening it would wait for space, because it writes promises and an
 	// EPOCH_OPEN to disk.
 	conn := dial(t, c.URI(0, "v"))

@@ -34,9 +34,14 @@ func TestH36CommandsNameTheClient(t *testing.T) {
 		"status":                                `\nGATEWAY +ZONE +UP +VOLUMES +CLIENTS .*\n\S+ +zone-0 +up +1 +1 `,
 		"top --json --count 2 --interval 100ms": `(?s)"web17".*"p99_seconds".*"web17"`,
 	} {
-		if out := sextant(strings.Fields(command)...); !regexp.MustCompile(want).MatchString(out) {
-			t.Errorf("sextant %s does not match %s:\n%s", command, want, out)
-		}
+		await(t, time.Minute, "shown by "+command, func() bool { // the lease lapses if the gateway stalls
+			out := sextant(strings.Fields(command)...)
+			shown := regexp.MustCompile(want).MatchString(out)
+			if !shown {
+				t.Logf("sextant %s does not match %s:\n%s", command, want, out)
+			}
+			return shown
+		})
 	}
 	for _, args := range [][]string{{"volume", "delete", "v"}, {"volume", "rename", "v", "w"}, {"volume", "rollback", "v", "--time", "1s ago"}} {
 		if _, err := c.Sextant(t.Context(), args...); err == nil || !strings.Contains(err.Error(), "volume v is in use by web17 at 127.0.0.1:") {

@@ -111,9 +111,7 @@ func mustReadDamage(t *testing.T, c *cluster.Cluster, victim *cluster.Daemon, im
 // which case the next one finds it.
 func mustScrub(t *testing.T, c *cluster.Cluster, d *cluster.Daemon) {
 	t.Helper()
-	if _, err := c.Sextant(t.Context(), "node", "scrub", d.Addr("node")); err != nil {
-		t.Fatal(err)
-	}
+	mustAdmin(t, c, "node", "scrub", d.Addr("node"))
 }
 
 // mustBeDetected calls look until the victim has found its damage, then checks that the damage is

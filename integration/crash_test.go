@@ -68,7 +68,7 @@ func startFio(tb testing.TB, uri string, from block.Offset) *fio {
 	f := &fio{}
 	f.cmd = exec.CommandContext(tb.Context(), "fio", "--name=other", "--ioengine=nbd", "--uri="+uri, "--rw=randwrite",
 		"--bsrange=512-64k", "--blockalign=512", "--iodepth=16", fmt.Sprintf("--offset=%d", from), fmt.Sprintf("--size=%d", fioBytes),
-		"--time_based", "--runtime=60")
+		"--time_based", "--runtime=600")
 	f.cmd.Stdout, f.cmd.Stderr, f.cmd.Dir = &f.out, &f.out, tb.TempDir()
 	if err := f.cmd.Start(); err != nil {
 		tb.Fatalf("%v (scripts/deps installs fio)", err)

@@ -287,6 +287,7 @@ func TestR30ThreeOfSixLostPermanently(t *testing.T) {
 		}
 		return all
 	}
+	mustAdmin(t, c, "cluster", "set", "down-after=60s") // the nodes must count as up at the first attempt
 	c.Gateways[0].Kill()
 	lost := map[string]bool{} // one zone, and one node of the next
 	for i, d := range c.Segments {
@@ -301,9 +302,8 @@ func TestR30ThreeOfSixLostPermanently(t *testing.T) {
 		_, err := c.Sextant(t.Context(), "pg", "trust", "v", "--all", "--lost", names)
 		return err
 	}
-	if err := trust(); err == nil {
-		t.Error("nodes that just sent a heartbeat were declared lost")
-	}
+	wantRefusal(t, trust(), "it has just sent a heartbeat")
+	mustAdmin(t, c, "cluster", "set", "down-after=3s")
 	await(t, time.Minute, "the nodes can be declared lost", func() bool { return trust() == nil })
 	mustStart(t, c.Gateways[0])
 	data.check(t, c)

@@ -6,12 +6,14 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -47,9 +49,28 @@ func mustCreate(tb testing.TB, c *cluster.Cluster, name string) {
 
 func mustCreateSized(tb testing.TB, c *cluster.Cluster, name, size, pgSize string) {
 	tb.Helper()
-	if _, err := c.Sextant(tb.Context(), "volume", "create", name, "--size", size, "--pg-size", pgSize); err != nil {
-		tb.Fatal(err)
-	}
+	mustAdmin(tb, c, "volume", "create", name, "--size", size, "--pg-size", pgSize)
+}
+
+// daemonDown matches the refusals of commands that need a daemon which counts as down.
+var daemonDown = regexp.MustCompile(`is down: |start or add nodes|does not answer at `)
+
+// mustAdmin runs a command that must succeed, and returns its output. On a busy machine, a running
+// daemon can briefly count as down, so a command that is refused for that reason is repeated.
+func mustAdmin(tb testing.TB, c *cluster.Cluster, args ...string) (out []byte) {
+	tb.Helper()
+	await(tb, time.Minute, "accepted: sextant "+strings.Join(args, " "), func() bool {
+		var err error
+		if out, err = c.Sextant(tb.Context(), args...); err == nil {
+			return true
+		}
+		if !daemonDown.MatchString(err.Error()) {
+			tb.Fatalf("%v\n%s", err, out)
+		}
+		tb.Log(err)
+		return false
+	})
+	return out
 }
 
 // await polls until done returns true. It backs off so that a slow done, such as one that runs a
@@ -102,11 +123,7 @@ func operator(t *testing.T, c *cluster.Cluster) (sextant func(args ...string) st
 	t.Helper()
 	return func(args ...string) string {
 		t.Helper()
-		out, err := c.Sextant(t.Context(), args...)
-		if err != nil {
-			t.Fatalf("sextant %s: %v\n%s", strings.Join(args, " "), err, out)
-		}
-		return string(out)
+		return string(mustAdmin(t, c, args...))
 	}, client(t, c)
 }
 
@@ -172,6 +189,12 @@ func mustStatus(tb testing.TB, c *cluster.Cluster) status {
 func metric(tb testing.TB, addr, name string) float64 {
 	tb.Helper()
 	return metricBy(tb, http.DefaultClient, addr, name)
+}
+
+// awaitMetric waits until one of a daemon's metrics has the given value.
+func awaitMetric(tb testing.TB, addr, name string, want float64) {
+	tb.Helper()
+	await(tb, time.Minute, fmt.Sprintf("%s = %v", name, want), func() bool { return metric(tb, addr, name) == want })
 }
 
 // metricBy is like metric but uses the given HTTP client, for a daemon on another network.

@@ -194,9 +194,7 @@ func TestMetricsReflectActivity(t *testing.T) {
 		{meta, `sextant_metadata_nodes_up`, 6},
 		{meta, `sextant_metadata_volumes{state="open"}`, 1},
 	} {
-		if got := metric(t, want.addr, want.name); got != want.value {
-			t.Errorf("%s is %v, want %v", want.name, got, want.value)
-		}
+		awaitMetric(t, want.addr, want.name, want.value) // a write does not wait for the last two copies to join
 	}
 	// overview reports whether the leader's metrics show the given number of nodes down, and the
 	// consequences. The leader takes a few seconds to notice.

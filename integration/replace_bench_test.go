@@ -37,7 +37,8 @@ type latencies struct {
 	at   []time.Time
 }
 
-// run writes random 4 KiB blocks at queue depth showDepth for the given duration.
+// run writes random 4 KiB blocks at queue depth showDepth for the given duration. It writes at
+// least once, even after a stall, because p99 needs a sample.
 func (l *latencies) run(tb testing.TB, conns []*stamp.Conn, size block.ByteCount, during time.Duration) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), during)
@@ -47,7 +48,7 @@ func (l *latencies) run(tb testing.TB, conns []*stamp.Conn, size block.ByteCount
 		tasks.Go(func() {
 			rng, buf := rand.New(rand.NewPCG(uint64(k), 5)), make([]byte, block.Size)
 			buf[0] = byte(k) | 1 // avoid a ZERO record
-			for ctx.Err() == nil {
+			for first := true; first || ctx.Err() == nil; first = false {
 				at := block.Offset(rng.Uint64N(uint64(size)/block.Size) * block.Size)
 				began := time.Now()
 				if err := conns[k%len(conns)].Write(buf, at); err != nil {

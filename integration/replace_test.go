@@ -117,9 +117,7 @@ func (r *replaceFixture) daemon(i int) *cluster.Daemon { return r.c.Segments[i] 
 // begin starts replacing the segment on daemon from with one on daemon to.
 func (r *replaceFixture) begin(from, to int) {
 	r.tb.Helper()
-	if _, err := r.c.Sextant(r.tb.Context(), "pg", "replace", "v", "0", "--segment", r.nodes[from], "--to", r.nodes[to]); err != nil {
-		r.tb.Fatal(err)
-	}
+	mustAdmin(r.tb, r.c, "pg", "replace", "v", "0", "--segment", r.nodes[from], "--to", r.nodes[to])
 }
 
 // beginPaused is like begin, but pauses daemon to first, so that the replacement cannot finish. On a

@@ -200,7 +200,12 @@ func TestGatewayDetectsAStaleDisk(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Extra: rollingLogs()})
 	mustCreate(t, c, "v")
 	conn := dial(t, c.URI(0, "v"))
-	mustWrite(t, conn, 1)
+	writeAllCopies := func(b byte) {
+		mustWrite(t, conn, b)
+		awaitMetric(t, c.Gateways[0].Addr("http"), `sextant_volume_segments{state="streaming",volume="v"}`, 6)
+		awaitMetric(t, c.Gateways[0].Addr("http"), `sextant_volume_lag_max_bytes{volume="v"}`, 0)
+	}
+	writeAllCopies(1)
 	await(t, time.Minute, "healthy", func() bool { return mustStatus(t, c).Healthy })
 	old := c.Segments[1]
 	if err := old.Pause(); err != nil {
@@ -211,8 +216,7 @@ func TestGatewayDetectsAStaleDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	await(t, time.Minute, "healthy after the pause", func() bool { return mustStatus(t, c).Healthy })
-	mustWrite(t, conn, 2)
-	await(t, time.Minute, "complete", func() bool { return len(mustStatus(t, c).Unhealthy) == 0 })
+	writeAllCopies(2)
 	old.Kill()
 	c.Metadata[0].Kill()
 	restoreDir(t, c, old, saved)

@@ -119,9 +119,7 @@ func upgradeAndCrash(t *testing.T, program, old, shown string, finish bool) (*cl
 			})
 		}
 		if d == c.Segments[0] && finish {
-			if _, err := c.Sextant(t.Context(), "cluster", "upgrade"); err != nil {
-				t.Fatal(err)
-			}
+			mustAdmin(t, c, "cluster", "upgrade")
 		}
 		runFor(t, tester, 100)
 	}

@@ -201,7 +201,11 @@ func TestNoDaemonOutlivesUs(t *testing.T) {
 	defer unix.Close(fd)
 	parent.Kill()
 	// A pidfd becomes readable when its process has ended.
-	if n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(testTimeout.Milliseconds())); n != 1 {
+	n, err := 0, error(unix.EINTR)
+	for errors.Is(err, unix.EINTR) {
+		n, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(testTimeout.Milliseconds()))
+	}
+	if n != 1 {
 		t.Fatalf("the daemon of a killed test process is still running (%v)", err)
 	}
 }

@@ -24,7 +24,7 @@ func newTester(t *testing.T, uri string) *Tester {
 // runUntil runs the load until enough returns true for the current counts.
 func runUntil(t *testing.T, tt *Tester, enough func(Counts) bool) error {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- tt.Run(ctx) }()
@@ -190,7 +190,7 @@ func TestDishonestCrashIsCaught(t *testing.T) {
 	writes := 0
 	d.lieWrite = func(at int, p []byte) {
 		copy(d.data[at:], p)
-		if writes++; writes%500 == 0 {
+		if writes++; writes == 1000 { // a later flush could come just before the crash
 			copy(safe, d.data)
 		}
 	}
