@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/slab"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/segmentd/segment"
@@ -78,7 +79,13 @@ func tryRead(log *logstore.Segment, m *wire.Read, dst *logstore.ReadResult) (don
 	case m.Count != 1:
 		return false, block.Errorf(block.Invalid, "a repair reads one block at a time, not %d", m.Count)
 	}
-	return log.TryReadVersion(m.Block, logstore.VersionSpan{Since: m.Since, At: m.At}, dst)
+	done, err = log.TryReadVersion(m.Block, logstore.VersionSpan{Since: m.Since, At: m.At}, dst)
+	if block.KindOf(err) == block.Corrupt && !errors.As(err, new(logstore.Damage)) && !mutant.On(mutant.SalvageDuringLeafRebuild) {
+		// It is the index leaf that cannot be read. Rebuilding it may take many minutes, and a peer that
+		// was told Corrupt would give the block up before then (S5).
+		err = block.Errorf(block.Unavailable, "its index is being rebuilt: %v", err)
+	}
+	return done, err
 }
 
 // handleMap reports which blocks are allocated, without reading them. If it must read the index from

@@ -86,8 +86,8 @@ func (v *salvager) proveLost(h *replica, first block.Index, damaged []logstore.D
 		}
 		if err := q.ask(p); err != nil && !mutant.On(mutant.SalvageIgnoresAbsent) {
 			unanswered = block.Errorf(block.Unavailable,
-				"block %d of group %d is damaged, and node %s may have it: start that node, or if it is permanently lost, run `sextant node replace %s` (%v)",
-				damaged[0].Block, ref.PG, p.Node, p.Node, err)
+				"block %d of group %d is damaged, and node %s may have it (%v): if that node is down, start it; if it is permanently lost, run `sextant node replace %s`",
+				damaged[0].Block, ref.PG, p.Node, err, p.Node)
 		}
 	}
 	uncertain := q.readError || slices.ContainsFunc(q.damaged, func(d logstore.DamagedBlock) bool { return !d.Certain })

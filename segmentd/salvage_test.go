@@ -148,6 +148,19 @@ func TestS5ReadErrorsMustLast(t *testing.T) {
 	}
 }
 
+// Rebuilding a leaf from a large log takes longer than readErrorsLast, so it must not start that timer.
+func TestS5DonorWaitsForAPeersIndex(t *testing.T) {
+	t.Parallel()
+	d, _, _, evicted := pagedDaemon(t, salvageRecords[1])
+	evicted()
+	heal := d.faults.Add(faultfs.Rule{Ops: faultfs.Read, Err: syscall.EIO})
+	donor := rottenDonor(t)
+	donor.knows(NodeState{}, peersOf(donor.copyOf, &copyOf{daemon: d, id: ident(1).Segment})...)
+	donor.take(wire.SalvageDamaged).refused(block.Unavailable)
+	heal()
+	donor.take(wire.SalvageDamaged).sends(wire.RunData)
+}
+
 func TestS5CatchUpLosesOnlyTheRottenBlock(t *testing.T) {
 	t.Parallel()
 	donor, late := newHolder(t, 10, 3, clock.Real()), newHolder(t, 4, 1, clock.Real())

@@ -152,6 +152,8 @@ var dedicated = map[mutant.Mutant]round{
 	mutant.SalvageIgnoresAbsent: "./segmentd -run ^TestS5",
 	mutant.SalvageOnReadError:   "./segmentd -run ^TestS5",
 
+	mutant.SalvageDuringLeafRebuild: "./segmentd -run ^TestS5",
+
 	mutant.AnyRoleIsClient:   "./internal/gateway -run ^TestL15AccessTable",
 	mutant.NameIsCertificate: "./internal/gateway -run ^TestL15AccessTable",
 

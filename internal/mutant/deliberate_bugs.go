@@ -103,6 +103,8 @@ const (
 	SalvageWithoutRepair Mutant = "salvage-without-repair" // a donor sends a lost run without asking the other copies
 	SalvageIgnoresAbsent Mutant = "salvage-ignores-absent" // a copy that is down, but not declared lost, is assumed to lack the block
 	SalvageOnReadError   Mutant = "salvage-on-read-error"  // one read error makes a block count as lost
+
+	SalvageDuringLeafRebuild Mutant = "salvage-during-leaf-rebuild" // a copy that is rebuilding an index leaf reports its blocks as corrupt
 )
 
 // Mutants of the metadata members, which a dedicated model detects.
@@ -467,7 +469,7 @@ func OfAvailability() []Mutant {
 		TimeoutCountsQueueing, NoReservedMemory, NoDeadline, ConnectedMeansComplete, WorkerFencesWriter,
 		UnopenedIgnored, UncleanTrusted, NoWaitForFailedWrites, RemovedClientReturns, AnyRoleIsClient,
 		NameIsCertificate, PlaceOnUnreachable, ZoneRestoreDelayed, AdviceUnchecked, ChangeNeverCancelled, PurgeUnneeded,
-		SalvageAtOnce, SalvageWithoutRepair, SalvageIgnoresAbsent, SalvageOnReadError,
+		SalvageAtOnce, SalvageWithoutRepair, SalvageIgnoresAbsent, SalvageOnReadError, SalvageDuringLeafRebuild,
 	}
 }
 
