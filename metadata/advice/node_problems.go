@@ -327,11 +327,24 @@ func damageProblems(st metadata.Status) []metadata.Problem {
 			continue
 		}
 		all = append(all, severe(nodeProblem(metadata.ProblemDiskDamaged, n.ID,
-			fmt.Sprintf("has %s on its disk at %s, not repaired yet (%d found since it started); the damaged data is read from other copies",
+			fmt.Sprintf("has %s on its disk at %s, not repaired yet (%d found since it started); reads of the damaged data fail unless another copy has it",
 				block.Counted(n.Health.Unmended, "damaged location"), n.Health.Folder, n.Damaged),
-			"if more appear, the disk is failing: add a node in its zone, and drain this one: `sextant node drain "+string(n.ID)+"`")))
+			absentCopiesAdvice(st, n)+"if more appear, the disk is failing: add a node in its zone, and drain this one: `sextant node drain "+string(n.ID)+"`")))
 	}
 	return all
+}
+
+// absentCopiesAdvice explains that copying a node's damaged blocks may be waiting for other nodes (S5).
+// The status does not show which groups have the damage, so it cannot name those nodes.
+func absentCopiesAdvice(st metadata.Status, damaged metadata.Node) string {
+	absent := func(n metadata.Node) bool {
+		return n.ID != damaged.ID && n.Segments > n.Departed && !n.GivenUp && (!n.Up || n.Health.Failed != "")
+	}
+	if !slices.ContainsFunc(st.Nodes, absent) {
+		return ""
+	}
+	return "nodes that are down or have failed may have the only intact copy, so a rebuild or a closed group that needs this data " +
+		"waits until they are back or declared lost; "
 }
 
 // forgedBlocks reports the nodes that returned encrypted blocks that failed authentication (E6).
