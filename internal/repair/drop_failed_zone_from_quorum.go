@@ -29,6 +29,11 @@ type Restore struct {
 	PG     metadata.PGConfig
 }
 
+// blockedReduceAfter replaces the setting zone-reduce-after, if that is longer, for groups that cannot
+// write with the zone. It outlasts a restart of the zone's daemons, and leaves half of the default I/O
+// timeout for the change.
+const blockedReduceAfter = 30 * time.Second
+
 // reviewZones orders groups to drop failed zones, and to take back those that have returned.
 func (r *round) reviewZones() {
 	maps.DeleteFunc(r.w.canceled, func(_ groupID, at time.Duration) bool { return r.now-at >= r.w.times().Back })
@@ -40,8 +45,8 @@ func (r *round) reviewZones() {
 		return
 	}
 	for _, zone := range zonesOf(r.nodes) {
-		if r.stayedUnusable(zone) {
-			r.dropZone(zone)
+		if due := r.stayedUnusable(zone, r.rules.ReduceAfter); due || r.stayedUnusable(zone, blockedReduceAfter) {
+			r.dropZone(zone, due)
 		}
 	}
 }
@@ -52,10 +57,10 @@ func zonesOf(nodes []metadata.Node) []block.Zone {
 	return slices.Compact(all)
 }
 
-// stayedUnusable reports whether every node of a zone has been down or otherwise unusable for as
-// long as the setting zone-reduce-after says. Missing heartbeats do not prove that (H7), so no node
-// that is down may have answered a recent probe. If all are down, a probe must also have failed.
-func (r *round) stayedUnusable(zone block.Zone) bool {
+// stayedUnusable reports whether every node of a zone has been down or otherwise unusable for the
+// given period. Missing heartbeats do not prove that (H7), so no node that is down may have answered
+// a recent probe. If all are down, a probe must also have failed.
+func (r *round) stayedUnusable(zone block.Zone, period time.Duration) bool {
 	proven, fresh := false, r.now-r.w.reportTTL()
 	for i := range r.nodes {
 		n := &r.nodes[i]
@@ -64,7 +69,7 @@ func (r *round) stayedUnusable(zone block.Zone) bool {
 		}
 		m := r.w.history(n.ID)
 		reached := !n.Up && m.reached > fresh && !mutant.On(mutant.DropReachableZone)
-		if !m.unusable || n.Maintenance > 0 || r.now-m.since < r.rules.ReduceAfter || reached {
+		if !m.unusable || n.Maintenance > 0 || r.now-m.since < period || reached {
 			return false
 		}
 		proven = proven || n.Up || m.missed > fresh
@@ -73,8 +78,8 @@ func (r *round) stayedUnusable(zone block.Zone) bool {
 }
 
 // dropZone orders groups in use to drop a zone, if their other copies can accept writes on their
-// own.
-func (r *round) dropZone(zone block.Zone) {
+// own. Until that is due, it orders only the groups that have no write quorum with the zone.
+func (r *round) dropZone(zone block.Zone, due bool) {
 	marks := r.committed.Mark(func(id block.NodeID) bool { return r.byID[id] != nil && r.byID[id].Zone == zone }, nil)
 	for i := range r.volumes {
 		v := &r.volumes[i]
@@ -89,8 +94,11 @@ func (r *round) dropZone(zone block.Zone) {
 			if a.Reduced || a.Marked&^v.Lacking[a.PG].Copies != 0 || v.Quorum.Of(v.Quorum.Copies-gone).Write >= v.Quorum.Write {
 				continue
 			}
+			if !due && v.Lacking[a.PG].Copies == a.Marked {
+				continue // the gateway lacks only the zone's copies
+			}
 			pg, ok := r.changeable(v, a.PG)
-			if o := r.groupHealth(v, &pg); ok && o.reported && o.canWrite(allOf(&pg)&^copySet(a.Marked)) {
+			if o := r.groupHealth(v, &pg); ok && o.reported && o.canWrite(allOf(&pg)&^copySet(a.Marked)) && (due || !o.canWrite(allOf(&pg))) {
 				r.plan.Reduce = append(r.plan.Reduce, Reduce{v.Volume, pg, zone})
 				r.changing[v.ID]++
 			}

@@ -116,6 +116,44 @@ func TestH28OnlyIfNothingIsLost(t *testing.T) {
 	}
 }
 
+// TestL10BlockedGroupsDropTheZoneEarly checks that only groups whose writes wait drop a zone before
+// zone-reduce-after, and that every other condition still applies.
+func TestL10BlockedGroupsDropTheZoneEarly(t *testing.T) {
+	blocked := func() *cluster {
+		c := newCluster(t, 3)
+		c.rules.ReduceAfter = time.Hour
+		c.place("a1", "a2", "b1", "b2", "c1", "c2") // three copies are left
+		c.place("a1", "a2", "b2", "b3", "c1", "c2") // four
+		c.place("a1", "a3", "b1", "b2", "c1", "c2") // two, so dropping the zone would not help
+		c.fail("c1", "c2", "c3", "b1", "a3")
+		c.pass(30*time.Second, func(p repair.Plan) {
+			if len(p.Reduce) > 0 {
+				t.Fatalf("after %v: %+v", c.now-c.down["c1"], p)
+			}
+		})
+		return c
+	}
+	c := blocked()
+	if c.pass(time.Minute, nil); c.reduced() != 1 || !c.group(0).Reduced() {
+		t.Fatalf("%d groups have dropped the zone, and the blocked one is %+v", c.reduced(), c.group(0))
+	}
+	for what, change := range map[string]func(c *cluster){
+		"a node is reached":      func(c *cluster) { c.w.Hear(c.now, metadata.Reached{Reached: zoneC[1:]}) },
+		"the zone is partly up":  func(c *cluster) { c.revive("c3") },
+		"the third copy is back": func(c *cluster) { c.revive("b1", "a3"); c.lose() },
+		"the setting is off":     func(c *cluster) { c.rules.ReduceAfter = 0 },
+		"repair is paused":       func(c *cluster) { c.rules.RepairPaused = true },
+	} {
+		c := blocked()
+		if p := c.plan(); len(p.Reduce) != 1 {
+			t.Fatalf("%d groups are to drop the zone: %+v", len(p.Reduce), p)
+		}
+		if change(c); len(c.plan().Reduce) > 0 {
+			t.Errorf("%s, and %+v", what, c.plan())
+		}
+	}
+}
+
 // TestH28GoneAgain covers a zone that fails again while it is being taken back. It is dropped as
 // before, until it returns.
 func TestH28GoneAgain(t *testing.T) {

@@ -26,8 +26,8 @@ type Rules struct {
 	// RepairAfter is how long a node must be unusable before its copies are rebuilt. If it is 0,
 	// they are rebuilt only on the operator's command.
 	RepairAfter time.Duration
-	// ReduceAfter is how long a zone must be unusable before groups drop it. If it is 0, they drop
-	// it only on the operator's command.
+	// ReduceAfter is how long a zone must be unusable before groups that can still write drop
+	// it. If it is 0, all groups drop it only on the operator's command.
 	ReduceAfter time.Duration
 	// RepairPaused stops lost copies from being rebuilt, and MovesPaused stops other copies from
 	// being moved.
