@@ -105,6 +105,7 @@ func (x *peerTraffic) runPull(h *replica, upTo block.LSN, donor *wireclient.Peer
 	progress := &pullProgress{began: s.clock.Now()}
 	h.progress.Store(progress)
 	defer h.progress.Store(nil)
+	defer x.setTotal(progress, 0)
 	p := &puller{
 		s: s, h: h, ident: h.identity(), notify: notify, lastNotify: progress.began, crossings: crossings,
 		events: make(chan event), unsaved: make(chan pendingWrite, maxUnsaved),
@@ -176,22 +177,13 @@ func (p *puller) addPeers(peers []wireclient.Peer) {
 func (p *puller) updateProgress() {
 	total, left := p.m.Leaves()
 	if f := p.h.progress.Load(); f != nil {
-		f.total.Store(int64(total))
+		p.s.peerTraffic.setTotal(f, total)
 		f.left.Store(int64(left))
 	}
 	if now := p.s.clock.Now(); p.notify != nil && now.Sub(p.lastNotify) >= progressEvery {
 		p.lastNotify = now
 		p.notify()
 	}
-}
-
-// size returns the total bytes of the block ranges that are being copied from peers, or 0.
-func (p *puller) size() block.ByteCount {
-	f := p.h.progress.Load()
-	if f == nil {
-		return 0
-	}
-	return block.ByteCount(f.total.Load()) * wire.LeafBytes
 }
 
 func (p *puller) step(in pull.Input) {

@@ -132,7 +132,7 @@ func (src *source) send(e pull.Effect) (err error) {
 	case pull.AskMarks:
 		return l.Send((&wire.Leaves{Identity: l.Ident, After: e.After, Block: e.Block}).Append(nil, 1))
 	case pull.AskLeaf:
-		if err := rate.wait(src.p.ctx, leafTraffic, wire.LeafBytes, src.p.size()); err != nil {
+		if err := rate.wait(src.p.ctx, leafTraffic, wire.LeafBytes, src.p.s.peerTraffic.passBytes()); err != nil {
 			return err
 		}
 		var b []byte

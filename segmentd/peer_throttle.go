@@ -10,6 +10,7 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/wire"
 )
 
 // Rate limits for traffic between daemons, in bytes per second. Receivers and senders each enforce
@@ -25,10 +26,10 @@ const (
 	yield = 16
 	// defaultMinRate applies until the metadata service sends the setting min-repair-rate.
 	defaultMinRate = 16 * block.MiB
-	// The minimum is raised if necessary to copy a whole segment within hydrateWithin: to 43 MiB/s for
-	// 10 GiB. The writes made during the copy must then be fetched from a peer's log, which keeps them
-	// for only 5 minutes, if space allows. A sender does not know how many others share the work, so it
-	// allows the whole rate, and the receiver limits the total.
+	// The minimum is raised if necessary to copy each segment within hydrateWithin: to 43 MiB/s for
+	// every 10 GiB that a daemon is receiving. The writes made during the copy must then be fetched from
+	// a peer's log, which keeps them for only 5 minutes, if space allows. A sender does not know how many
+	// others share the work, so it allows the rate of one whole segment, and the receiver limits the total.
 	hydrateWithin = 4 * 60 // seconds
 	// catchUpPercent is the minimum rate for fetching records, as a percentage of the gateways' load.
 	// A lagging segment catches up only if it fetches faster than the gateway writes. Two lagging
@@ -99,8 +100,8 @@ type throttle struct {
 	}
 }
 
-// wait takes n tokens, and blocks until they are available. size is that of the segment whose leaves
-// are being copied, or 0.
+// wait takes n tokens, and blocks until they are available. size is the number of bytes that must
+// pass within hydrateWithin, or 0.
 func (t *throttle) wait(ctx context.Context, what traffic, n, size block.ByteCount) error {
 	if d := t.take(what, n, size); d > 0 && clock.Sleep(ctx, t.clock, d) {
 		return nil
@@ -159,6 +160,19 @@ type peerTraffic struct {
 	inbound   throttle
 	outbound  throttle
 	fromPeers atomic.Uint64 // bytes from peers that were enqueued in the log
+	// passLeaves is the sum of pullProgress.total over the running pulls.
+	passLeaves atomic.Int64
+}
+
+// setTotal records the number of leaves in a pull's current copy pass.
+func (x *peerTraffic) setTotal(f *pullProgress, leaves int) {
+	x.passLeaves.Add(int64(leaves) - f.total.Swap(int64(leaves)))
+}
+
+// passBytes returns the total size of the copy passes in progress. They share the inbound rate, and
+// each must end within hydrateWithin.
+func (x *peerTraffic) passBytes() block.ByteCount {
+	return block.ByteCount(x.passLeaves.Load()) * wire.LeafBytes
 }
 
 func (x *peerTraffic) init(s *Server) {

@@ -97,6 +97,26 @@ func TestR22ASegmentIsHydratedInTime(t *testing.T) {
 	}
 }
 
+// TestR22ConcurrentCopiesAreHydratedInTime checks that segments that are filled together do not share
+// the minimum rate of one.
+func TestR22ConcurrentCopiesAreHydratedInTime(t *testing.T) {
+	t.Parallel()
+	var x peerTraffic
+	var pulls [2]pullProgress
+	for range 3 { // every event of a pull updates its progress
+		for i := range pulls {
+			x.setTotal(&pulls[i], int(fullSegment/wire.LeafBytes))
+		}
+	}
+	rate := rebuild{size: x.passBytes(), load: 100e6, donors: pull.MaxDonors}.rate()
+	if each := rate / block.ByteCount(len(pulls)); fullSegment/each > hydrateWithin {
+		t.Errorf("each segment is copied at %v/s", each)
+	}
+	if x.setTotal(&pulls[0], 0); x.passBytes() != fullSegment {
+		t.Errorf("one pull has ended, and the rate is set for %v", x.passBytes())
+	}
+}
+
 // TestR22MinimumRateHoldsUnderAnyLoad checks the setting min-repair-rate, which repair-rate caps.
 func TestR22MinimumRateHoldsUnderAnyLoad(t *testing.T) {
 	t.Parallel()

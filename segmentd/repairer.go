@@ -263,7 +263,7 @@ func (r *repairer) connect(h *replica, to wireclient.Peer) (*wireclient.Conn, er
 // rebuild. It returns those that are still damaged.
 func (r *repairer) repairBlocks(h *replica, p *wireclient.Conn, bad []logstore.BadBlock) (left []logstore.BadBlock, err error) {
 	traffic := &r.s.peerTraffic
-	if err := traffic.inbound.wait(r.s.ctx, leafTraffic, block.ByteCount(len(bad))*block.Size, 0); err != nil {
+	if err := traffic.inbound.wait(r.s.ctx, leafTraffic, block.ByteCount(len(bad))*block.Size, traffic.passBytes()); err != nil {
 		return bad, err
 	}
 	var asked []logstore.BadBlock
@@ -299,8 +299,8 @@ func (r *repairer) repairBlocks(h *replica, p *wireclient.Conn, bad []logstore.B
 		case failure == nil:
 			repaired++
 		case t != nil && kind == block.NotFound: // overwritten or repaired meanwhile
-		case kind == block.NotFound || kind == block.Corrupt || kind == block.Mismatch: // the peer may have other blocks
-			left = append(left, asked[i])
+		case kind == block.NotFound || kind == block.Corrupt || kind == block.Mismatch, t == nil && kind == block.Unavailable:
+			left = append(left, asked[i]) // the peer may have other blocks
 		default:
 			left, err = append(left, asked[i]), cmp.Or(err, failure)
 		}
