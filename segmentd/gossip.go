@@ -279,16 +279,12 @@ func (g *gossiper) dueLookups(all []*replica) []peerLookup {
 	return list
 }
 
-// compareLookupOrder sorts segments with unknown peers first, so that a new segment does not wait for all the
-// others. It then sorts by volume and group, so that neighboring groups are adjacent.
+// compareLookupOrder sorts segments with unknown peers first, and then those with the oldest lists, so
+// that none starves on a disk with more volumes than can be looked up in peerCacheTTL. Lists of about
+// the same age are sorted by volume and group, so that neighboring groups are adjacent.
 func compareLookupOrder(x, y peerLookup) int {
-	if unknown := x.cache.fetchedAt.IsZero(); unknown != y.cache.fetchedAt.IsZero() {
-		if unknown {
-			return -1
-		}
-		return 1
-	}
-	return cmp.Or(slices.Compare(x.ref.Volume[:], y.ref.Volume[:]), cmp.Compare(x.ref.PG, y.ref.PG))
+	age := x.cache.fetchedAt.Truncate(peerCacheTTL).Compare(y.cache.fetchedAt.Truncate(peerCacheTTL))
+	return cmp.Or(age, slices.Compare(x.ref.Volume[:], y.ref.Volume[:]), cmp.Compare(x.ref.PG, y.ref.PG))
 }
 
 // lookUp fetches the peers of the first segment in list, and of the following segments that the

@@ -130,6 +130,25 @@ func TestR20NewSegmentsLearnTheirPeersFirst(t *testing.T) {
 	}
 }
 
+// R20: every peer list is refreshed, even if more are always due than a round may look up.
+func TestR20NoPeerListStarves(t *testing.T) {
+	t.Parallel()
+	reg := &registry{peers: []wireclient.Peer{{Segment: block.SegmentID{9}, Address: "127.0.0.1:1"}}}
+	g, list := gossipAbout(t, reg, 8)
+	for i := range list {
+		list[i].ref.Volume, list[i].cache.fetchedAt = block.VolumeID{byte(i)}, time.Unix(1, 0)
+	}
+	for range len(list) {
+		slices.SortFunc(list, compareLookupOrder)
+		g.refreshPeers(list, 1)
+	}
+	for _, d := range list {
+		if len(d.cache.peers) != 1 {
+			t.Errorf("the peers of volume %v were never refreshed", d.ref.Volume)
+		}
+	}
+}
+
 // TestR29ExcludedCopySettlesByGossip covers a segment that its writer does not treat as a
 // member, and that pulls the writes from its peers. It settles up to its peers' floor, but not
 // before it has all records up to there. Without that, it would retain every record for as long as
