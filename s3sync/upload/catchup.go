@@ -27,11 +27,12 @@ const (
 	maxBackoff = 10 * time.Minute
 	// maxFirstHistory limits the records that a group's first backup fetches before it reads the live
 	// blocks instead. Disks with room keep their whole log, which can have terabytes of a 10 GiB group.
-	// A shorter history, as of a new volume, is cheaper to fetch than its leaves are to read.
+	// A shorter history, as of a new volume, is cheaper to fetch than its leaves are to read. Any later
+	// catch-up, including the retry of a first backup, fetches at most the size of the group.
 	maxFirstHistory = 16 * block.MiB
 )
 
-var errLongHistory = errors.New("the group's history is too long for a first backup")
+var errLongHistory = errors.New("the group's history is too long to fetch")
 
 // catchUpLocked starts catching up a group that is behind, unless it is backing off after a
 // failure.
@@ -64,8 +65,8 @@ func backoffAfter(took time.Duration) time.Duration {
 }
 
 // catchUp brings a group's backup up to the oldest record in the gateway's memory. It fetches the
-// records from a segment. If no log has them any more, or they are too many for a first backup, it
-// reads all data that has changed.
+// records from a segment. If no log has them any more, or they are too many, it reads all data that
+// has changed.
 func (s *session) catchUp(i block.PGIndex) error {
 	s.mu.Lock()
 	state, at := s.mu.journal.State(i)
@@ -84,9 +85,12 @@ func (s *session) catchUp(i block.PGIndex) error {
 		return s.readAll(i, from)
 	}
 	s.readRepairs(i)
-	first, fetched := at == 0, block.ByteCount(0)
+	limit, fetched := maxFirstHistory, block.ByteCount(0)
+	if at != 0 {
+		limit = max(limit, s.tap.Volume().Geometry.PGSize)
+	}
 	err := s.tap.Fetch(s.ctx, i, at, from, func(r volume.Records) error {
-		if first && fetched > maxFirstHistory {
+		if fetched > limit {
 			r.Release()
 			return errLongHistory
 		}

@@ -24,3 +24,26 @@ func TestFirstBackupCopiesLiveBlocksInsteadOfTheHistory(t *testing.T) {
 		}
 	})
 }
+
+// A first backup that was interrupted is in the same state: the store has the start of the history.
+func TestCatchUpCopiesLiveBlocksInsteadOfALongHistory(t *testing.T) {
+	withRecords(t, func(s *harness) {
+		g := s.open()
+		g.write(7, 3)
+		advance(time.Minute)
+		s.expectCurrent()
+		s.detach(g)
+		s.epoch++
+		unseen := s.disk.open(metadata.Volume{Epoch: s.epoch}, s.clock)
+		for i := range int(2 * maxFirstHistory / block.Size) {
+			unseen.write(byte(1+i%251), (i+i/groupBlocks)%groupBlocks)
+		}
+		s.reopen(g)
+		g.write(8, 3)
+		advance(time.Minute)
+		s.expectCurrent()
+		if fetched := block.ByteCount(g.fetched.Load()) * block.Size; fetched > maxFirstHistory+2*groupSize {
+			s.Errorf("catching up a group of %v fetched %v of records", groupSize, fetched)
+		}
+	})
+}
