@@ -344,3 +344,23 @@ func TestCheckpointReturnsIfTheDiskCannotWriteIt(t *testing.T) {
 		}
 	})
 }
+
+// A replay reads the cold log too, so moved blocks make a checkpoint due, also across a restart.
+func TestMovedBlocksMakeACheckpointDue(t *testing.T) {
+	disk, cfg := newDisk(), cleaning()
+	cfg.CheckpointEvery = cfg.FileSize
+	s := open(t, disk, cfg)
+	chainOf(t, create(t, s, 1), 75)
+	checkpoint(t, s)
+	for _, f := range s.files.Load().all[:4] {
+		if !s.cleaner.empty(f, nil) {
+			t.Fatalf("%s was not cleaned", f.name)
+		}
+	}
+	if !s.ckpt.due() || !open(t, crash(disk), cfg).ckpt.due() {
+		t.Error("no checkpoint is due")
+	}
+	if checkpoint(t, s); s.ckpt.due() {
+		t.Error("another checkpoint is due")
+	}
+}

@@ -35,7 +35,7 @@ func (c *checkpointer) take(stop <-chan struct{}) error {
 		return err
 	}
 	s := c.store
-	logged := s.stats.bytes.Load()
+	logged := s.stats.logged()
 	was := s.cfg.Clock.Now()
 	snap := s.ckpt.snapshot(rewrite)
 	m, parts, err := c.write(g, snap, stop)

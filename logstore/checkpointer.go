@@ -40,7 +40,7 @@ type checkpointer struct {
 	manifests [2]*ckpt.Manifest // as on disk; nil if absent or unknown
 	slot      int               // index in manifests to write next
 	parts     []livePart        // leaf files of the current checkpoint, ascending
-	logged    uint64            // Store.stats.bytes at the last checkpoint; may wrap below zero
+	logged    uint64            // counters.logged at the last checkpoint; may wrap below zero
 	swept     bool              // removeLeftovers has succeeded
 
 	// spills lists the leaf files that Open has written, and spillFailed is set if it could not.
@@ -301,7 +301,7 @@ func (c *checkpointer) due() bool {
 		return false
 	}
 	c.taking.Lock()
-	logged := block.ByteCount(s.stats.bytes.Load() - c.logged)
+	logged := block.ByteCount(s.stats.logged() - c.logged)
 	c.taking.Unlock()
 	least := s.cfg.CheckpointEvery
 	if least == 0 {

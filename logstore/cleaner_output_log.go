@@ -123,6 +123,7 @@ func (c *coldLog) rollOver(class writerClass) error {
 	hd.file.moved = max(c.moving, 1)
 	c.store.addFile(hd.file)
 	c.store.setApplied(&c.store.mu.applied.Cold, &c.head, c.next-1)
+	c.store.ckpt.wake.notify()
 	return c.checkFatal(c.store.seal(&old))
 }
 

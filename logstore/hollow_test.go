@@ -129,5 +129,5 @@ func (h *hollow) age(u float64) {
 func (h *hollow) replayed() block.ByteCount {
 	h.s.ckpt.taking.Lock()
 	defer h.s.ckpt.taking.Unlock()
-	return block.ByteCount(h.s.stats.bytes.Load() - h.s.ckpt.logged)
+	return block.ByteCount(h.s.stats.logged() - h.s.ckpt.logged)
 }

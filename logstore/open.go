@@ -207,7 +207,7 @@ func (o opener) replay(parts []foundFile, names []string, r *replay) error {
 			r.end.batch = max(r.end.batch, g.mu.applied.Batch)
 		}
 	}
-	o.store.ckpt.logged = o.store.stats.bytes.Load() - uint64(w.length())
+	o.store.ckpt.logged = o.store.stats.logged() - uint64(w.length()+c.length())
 	return nil
 }
 

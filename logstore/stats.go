@@ -20,6 +20,10 @@ type counters struct {
 	leafReads                        atomic.Uint64 // leaves
 }
 
+// logged returns the bytes appended to both logs. A replay reads both, and on a disk that is 80 % full,
+// the cleaner writes two to three times as much as the clients.
+func (c *counters) logged() uint64 { return c.bytes.Load() + c.cold.Load() }
+
 // Stats are counters since Open.
 type Stats struct {
 	Batches, Records int
