@@ -257,30 +257,35 @@ func (c *cleaner) canFree() bool {
 	if coming > 0 || c.stuck.Load() {
 		return coming > 0
 	}
-	_, cands := c.candidates()
-	return len(cands) > 0
+	for range c.candidates { // a waiting write calls this every waitFree, so it must not visit all files
+		return true
+	}
+	return false
 }
 
-// candidates returns the files that are worth cleaning, either now or after the next checkpoint.
-func (c *cleaner) candidates() (files []*logFile, cands []reclaim.Candidate) {
+// candidates yields the files that are worth cleaning, either now or after the next checkpoint.
+func (c *cleaner) candidates(yield func(*logFile, reclaim.Candidate) bool) {
 	c.store.mu.Lock()
 	applied := c.store.mu.applied
 	c.store.mu.Unlock()
 	for _, f := range c.store.files.Load().all {
 		live := f.live.Load()
 		k := reclaim.Candidate{Seq: f.header.Seq, Pages: f.header.Pages, Live: int(live), Fits: coldBlocks(&f.header), Moved: f.moved}
-		if f.sealed.Load() && applied.Behind(&f.header) && live != f.stuck.Load() && k.Worth() {
-			files, cands = append(files, f), append(cands, k)
+		if f.sealed.Load() && applied.Behind(&f.header) && live != f.stuck.Load() && k.Worth() && !yield(f, k) {
+			return
 		}
 	}
-	return files, cands
 }
 
 // choose returns the best file to clean next, or nil. wait reports that there is a better file,
 // which can be cleaned only after a checkpoint.
 func (c *cleaner) choose() (f *logFile, wait bool) {
 	s := c.store
-	files, cands := s.cleaner.candidates()
+	var files []*logFile
+	var cands []reclaim.Candidate
+	for f, k := range c.candidates {
+		files, cands = append(files, f), append(cands, k)
+	}
 	best := reclaim.Choice{Into: c.cold.openFileMoves(), Newest: s.allocator.newest()}
 	first, some := best.Of(cands, func(i int) bool { return !c.isEmptied(files[i]) })
 	i, ok := best.Of(cands, func(i int) bool { return !c.isEmptied(files[i]) && s.cleaner.freeable(files[i]) })

@@ -181,8 +181,7 @@ func TestTornColdFileIsNotWaitedFor(t *testing.T) {
 		t.Fatal("there is no cold file")
 	}
 	f.sealed.Store(true) // as Open does for a torn file
-	files, _ := s.cleaner.candidates()
-	for _, c := range files {
+	for c := range s.cleaner.candidates {
 		if c == f {
 			t.Fatal("it is to be cleaned, but no checkpoint will cover it")
 		}
@@ -400,4 +399,16 @@ func TestCleanerWorksByItself(t *testing.T) {
 		t.Fatalf("%d files recycled, %v written", st.Recycled, written)
 	}
 	checkLedger(t, s)
+}
+
+// A write that waits for room asks every 2 ms, so the answer must not need a list of all files.
+func TestCanFreeListsNoFiles(t *testing.T) {
+	s := open(t, newDisk(), cleaning())
+	chainOf(t, create(t, s, 1), 300)
+	if !s.cleaner.canFree() {
+		t.Fatal("no file is worth cleaning")
+	}
+	if n := testing.AllocsPerRun(1000, func() { s.cleaner.canFree() }); n > 4 {
+		t.Errorf("%v allocations", n)
+	}
 }

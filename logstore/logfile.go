@@ -239,7 +239,7 @@ func readHeader(r vfs.File, name string) (h format.FileHeader, bad int, err erro
 }
 
 // fileTable is the set of log files, sorted by number. It is immutable, so adding or removing a
-// file copies it: 16 bytes for each of up to ten thousand files, during which appends wait.
+// file copies it: 16 bytes for each file, or 480 KB on a disk of 8 TB, during which appends wait.
 type fileTable struct {
 	all  []*logFile
 	seqs []format.FileSeq // the numbers of all, to search without touching the files
