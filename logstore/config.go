@@ -84,6 +84,8 @@ type Config struct {
 	manual bool
 	// minOverdraft, if not 0, overrides the constant minOverdraft. It is for tests with small indexes.
 	minOverdraft block.ByteCount
+	// maxOffPath, if not 0, overrides the constant maxOffPath. It is for tests.
+	maxOffPath int64
 	// footerFrom, if not 0, overrides the constant footerFrom. It is for tests with small files.
 	footerFrom format.PageNo
 	Clock      clock.Clock
@@ -138,6 +140,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.OpenFiles = cmp.Or(c.OpenFiles, DefaultOpenFiles)
 	c.DamageLimit = cmp.Or(max(c.DamageLimit, 0), MaxDamages)
 	c.footerFrom = cmp.Or(c.footerFrom, footerFrom)
+	c.maxOffPath = cmp.Or(c.maxOffPath, maxOffPath)
 	c.minOverdraft = cmp.Or(c.minOverdraft, minOverdraft)
 	c.Clock = cmp.Or(c.Clock, clock.Real())
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))

@@ -138,7 +138,7 @@ const (
 	// catches a caller whose limit is broken.
 	maxQueued = 4 * block.GiB
 	// maxOffPath limits a segment's records that reads cannot see: those that lack a predecessor,
-	// and those that a later gateway has discarded.
+	// and those that a later gateway has discarded. The missing records are accepted even beyond it.
 	maxOffPath = 1 << 20
 	// maxYields and maxYieldTime limit how long the goroutine that is about to write a batch waits
 	// for other writers to join it: a few microseconds if no other goroutine is runnable, and not
@@ -221,7 +221,7 @@ func (s *Store) step(op *Op) (step, error) {
 			return step{}, block.Errorf(block.Invalid, "record %v of %d bytes does not fit in a log file", r.LSN, len(r.Payload))
 		}
 	}
-	if op.Segment.offPath.Load() > maxOffPath {
+	if op.Segment.offPath.Load() > s.cfg.maxOffPath && op.Segment.extendsGap(op.Records) {
 		return step{}, block.Errorf(block.Unavailable, "segment %v holds %d records beyond a gap in its log; first send the missing records after LSN %v",
 			op.Segment.id, op.Segment.offPath.Load(), op.Segment.SCL())
 	}
@@ -230,6 +230,13 @@ func (s *Store) step(op *Op) (step, error) {
 		st.precheck()
 	}
 	return st, nil
+}
+
+// extendsGap reports whether recs would add to the records beyond a gap, instead of filling it or
+// continuing the chain.
+func (g *Segment) extendsGap(recs []Record) bool {
+	st := g.State()
+	return len(recs) > 0 && recs[0].LSN > st.Head && recs[0].Prev > st.SCL
 }
 
 // precheck computes the second checksums of s while the caller has the payload in its CPU's cache,

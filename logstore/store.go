@@ -112,7 +112,7 @@ func (s *Store) fail(err error) {
 func (s *Store) reportDamage(d Damage) {
 	s.stats.damages.Add(1)
 	s.mu.Lock()
-	if len(s.mu.damage) < s.cfg.DamageLimit {
+	if len(s.mu.damage) < s.cfg.DamageLimit || !slices.ContainsFunc(s.mu.damage, func(o Damage) bool { return o.Kind == d.Kind }) {
 		s.mu.damage = append(s.mu.damage, d)
 	}
 	s.mu.Unlock()
@@ -120,7 +120,8 @@ func (s *Store) reportDamage(d Damage) {
 	s.cfg.Observer.Corrupt(d)
 }
 
-// Damage returns the damage found since Open, oldest first, up to Config.DamageLimit entries.
+// Damage returns the damage found since Open, oldest first. Beyond Config.DamageLimit entries, it has
+// only the first of each kind, so a kind that it lacks was not found.
 func (s *Store) Damage() []Damage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
