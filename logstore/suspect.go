@@ -84,6 +84,13 @@ func (s *Store) AddSuspects(files []uint32) {
 	}
 }
 
+// SuspectAll makes every log file suspect. It replaces AddSuspects if the stored list is lost.
+func (s *Store) SuspectAll() {
+	for _, f := range s.files.Load().all {
+		s.suspects.add(f.header.Seq)
+	}
+}
+
 // Rescan is like Scrub, but reads only the suspect files, and clears those without live damage. at
 // must be zero or the result of the previous call, and calls must not overlap. Error kinds: any from
 // Scrub.

@@ -272,6 +272,10 @@ func ensureBallast(fsys vfs.FS, dir string) {
 const maxSmallFile = 64 << 10
 
 func readFile(fsys vfs.FS, name string) ([]byte, error) {
+	return readFileUpTo(fsys, name, maxSmallFile)
+}
+
+func readFileUpTo(fsys vfs.FS, name string, limit block.ByteCount) ([]byte, error) {
 	f, err := fsys.OpenFile(name, vfs.ReadOnly)
 	if err != nil {
 		return nil, err
@@ -281,8 +285,8 @@ func readFile(fsys vfs.FS, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if size > maxSmallFile {
-		return nil, block.Errorf(block.Corrupt, "%s has %v, at most %d bytes were expected", name, size, maxSmallFile)
+	if size > limit {
+		return nil, block.Errorf(block.Corrupt, "%s has %v, at most %d bytes were expected", name, size, uint64(limit))
 	}
 	buf := make([]byte, size)
 	if _, err := f.ReadAt(buf, 0); err != nil && !errors.Is(err, io.EOF) {

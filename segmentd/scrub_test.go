@@ -247,3 +247,19 @@ func TestScrubPace(t *testing.T) {
 		t.Errorf("after a pass: %+v", s)
 	}
 }
+
+// A disk that is never idle is still scrubbed in a week. Each simulated step stands for 1,024.
+func TestS1BusyDiskIsScrubbedOnSchedule(t *testing.T) {
+	t.Parallel()
+	for _, size := range []block.ByteCount{block.TiB, 8 * block.TiB} {
+		now := time.Unix(1_000_000, 0)
+		s := ScrubState{Running: true, Began: now}
+		for left := size; left > 0; left -= 1024 * scrubStep {
+			yielded := time.Duration(s.delays(now, left, DefaultScrubEvery)) * busyDiskDelay
+			now = now.Add(1024 * (yielded + s.pause(now, left, DefaultScrubEvery)))
+		}
+		if took := now.Sub(s.Began); took > DefaultScrubEvery*21/20 {
+			t.Errorf("%v take %v", size, took)
+		}
+	}
+}

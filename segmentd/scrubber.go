@@ -1,7 +1,10 @@
 package segmentd
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
+	"io/fs"
 	"log/slog"
 	"path"
 	"slices"
@@ -35,7 +38,11 @@ const (
 )
 
 // scrubFile stores a scrubRecord, so that a pass resumes after a restart, and no damage is forgotten.
+// If it exists but cannot be decoded, every log file is suspect.
 const scrubFile = "scrub.json"
+
+// maxScrubFile is enough for a million suspect files. A disk of 8 TB has 30,000 log files.
+const maxScrubFile = 16 * block.MiB
 
 // scrubFormat is the version of scrubFile.
 //
@@ -97,6 +104,13 @@ func (s *ScrubState) pause(now time.Time, left block.ByteCount, every time.Durat
 	return max(time.Millisecond, min(rest/steps, time.Duration(scrubStep/minScrubRate)*time.Second))
 }
 
+// delays returns how often the next step may yield to a busy disk: for half of the time that each step
+// has left, so that a disk that is never idle is still scrubbed on schedule.
+func (s *ScrubState) delays(now time.Time, left block.ByteCount, every time.Duration) int {
+	step := s.Began.Add(cmp.Or(every, DefaultScrubEvery)).Sub(now) / time.Duration(left/scrubStep+1)
+	return int(min(max(step/2/busyDiskDelay, 1), maxBusyDiskDelays))
+}
+
 // scrubber periodically reads all data on the disk, and saves the set of log files in which it, or
 // any other reader, has found damage. Its state can be queried while it runs.
 type scrubber struct {
@@ -108,6 +122,7 @@ type scrubber struct {
 
 	lastSave   time.Time
 	suspects   []uint32 // the suspect files in scrubFile
+	invalid    bool     // scrubFile cannot be decoded
 	saveFailed bool
 	mu         struct {
 		sync.Mutex
@@ -195,10 +210,8 @@ func scrubLevel(n block.ByteCount) slog.Level {
 // step scrubs the next piece of the log, preferably while the disk is idle.
 func (c *scrubber) step() {
 	now := c.s.clock.Now()
-	c.mu.Lock()
-	state := c.mu.state
-	c.mu.Unlock()
-	if !state.Running || c.s.Failed() != nil || !c.s.awaitIdleDisk() {
+	state := c.progress()
+	if !state.Running || c.s.Failed() != nil || !c.s.yieldToDisk(state.delays(now, state.Left, c.every)) {
 		return
 	}
 	r, err := c.s.disk.store.Scrub(state.At, state.Last, scrubStep)
@@ -217,9 +230,14 @@ func (c *scrubber) step() {
 	}
 }
 
-// awaitIdleDisk waits a limited time for an idle disk. It returns false if the daemon is stopping.
-func (s *Server) awaitIdleDisk() bool {
-	for range maxBusyDiskDelays {
+// awaitIdleDisk yields once before a step of a rescan. Repairs wait for rescans, so those may read
+// 28 MiB/s even on a busy disk: a log file in nine seconds.
+func (s *Server) awaitIdleDisk() bool { return s.yieldToDisk(1) }
+
+// yieldToDisk waits up to delays times busyDiskDelay for an idle disk. It returns false if the daemon is
+// stopping.
+func (s *Server) yieldToDisk(delays int) bool {
+	for range delays {
 		if s.disk.store.Stats().Queued == 0 && s.disk.store.Flushing() == 0 && !s.diskReads.busy() {
 			return true
 		}
@@ -240,13 +258,15 @@ func (c *scrubber) pause() time.Duration {
 
 // load restores what the previous run saved. Without it, the scrub starts over.
 func (c *scrubber) load() {
-	raw, err := readFile(c.s.cfg.FS, path.Join(c.s.cfg.Dir, scrubFile))
-	if err != nil || c.s.disk.store == nil {
+	raw, err := readFileUpTo(c.s.cfg.FS, path.Join(c.s.cfg.Dir, scrubFile), maxScrubFile)
+	if errors.Is(err, fs.ErrNotExist) || c.s.disk.store == nil {
 		return
 	}
 	var rec scrubRecord
-	if json.Unmarshal(raw, &rec) != nil || rec.Format != scrubFormat {
-		c.s.log.Warn("cannot read the scrub's progress, so it starts over", "file", scrubFile)
+	if err != nil || json.Unmarshal(raw, &rec) != nil || rec.Format != scrubFormat {
+		c.s.log.Warn("cannot read the list of damaged log files; the disk counts as damaged until all its data is verified", "file", scrubFile)
+		c.invalid = true
+		c.s.disk.store.SuspectAll()
 		return
 	}
 	c.suspects = rec.Suspects
@@ -259,7 +279,8 @@ func (c *scrubber) load() {
 // saveSuspects saves if the set of suspect files has changed (S4). After a failure, it tries once
 // in each scrubPoll.
 func (c *scrubber) saveSuspects() {
-	if !slices.Equal(c.suspects, c.s.disk.store.Suspects()) && (!c.saveFailed || c.s.clock.Now().Sub(c.lastSave) >= scrubPoll) {
+	changed := c.invalid || !slices.Equal(c.suspects, c.s.disk.store.Suspects())
+	if changed && (!c.saveFailed || c.s.clock.Now().Sub(c.lastSave) >= scrubPoll) {
 		c.save()
 	}
 }
@@ -279,13 +300,35 @@ func (c *scrubber) save() {
 	err := rec.write(c.s.cfg.FS, c.s.cfg.Dir)
 	switch {
 	case err == nil:
-		c.suspects = rec.Suspects
-	case len(rec.Suspects) > 0 && !c.saveFailed:
-		c.s.log.Warn("cannot save the list of damaged log files; if the daemon restarts before they are repaired, scrub this node", "err", err)
-	default:
+		c.suspects, c.invalid = rec.Suspects, false
+	case c.invalid || !slices.ContainsFunc(rec.Suspects, c.unsaved):
 		c.s.log.Debug("cannot save the scrub's progress", "err", err)
+	case c.invalidate() == nil:
+		c.invalid = true
+		c.s.log.Warn("cannot save the list of damaged log files; if the daemon restarts meanwhile, it verifies all its data", "err", err)
+	case !c.saveFailed:
+		c.s.log.Warn("cannot save the list of damaged log files; if the daemon restarts before they are repaired, scrub this node", "err", err)
 	}
 	c.saveFailed = err != nil
+}
+
+func (c *scrubber) unsaved(file uint32) bool {
+	_, saved := slices.BinarySearch(c.suspects, file)
+	return !saved
+}
+
+// invalidate durably leaves an empty scrubFile, which needs no free space.
+func (c *scrubber) invalidate() error {
+	fsys, name := c.s.cfg.FS, path.Join(c.s.cfg.Dir, scrubFile)
+	f, err := fsys.OpenFile(name, vfs.ReadWrite)
+	if errors.Is(err, fs.ErrNotExist) {
+		f, err = fsys.OpenFile(name, vfs.Create)
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return errors.Join(f.Truncate(0), f.SyncMeta(), fsys.SyncDir(c.s.cfg.Dir))
 }
 
 // write durably replaces the scrubFile in dir.
