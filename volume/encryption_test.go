@@ -171,6 +171,7 @@ func TestE6SwappedBlocksAreReadFromAnotherCopy(t *testing.T) {
 		g.wantBytes(0, want)
 		return g.v.Counters().CorruptReads.Load() == before
 	})
+	eventually(t, "the last rewrite to end", func() bool { return !g.v.encryptor.rewriting.Load() })
 	g.awaitComplete(0, all...)
 	s.wantIdenticalCopies(want)
 }
@@ -230,34 +231,25 @@ func TestE4CatchUpIncludesCipherMetadata(t *testing.T) {
 	g := s.open()
 	want := fill('a', 40*block.Size)
 	g.write(0, want)
+	g.awaitComplete(0, all...) // an empty segment would copy leaves instead of records
 	s.nodes[1].crash()
 	copy(want[3*block.Size:], fill('b', 20*block.Size))
 	g.write(3*block.Size, want[3*block.Size:23*block.Size])
 	others := []int{0, 2, 3, 4, 5}
 	g.awaitComplete(0, others...)
-	x := g.v.groups.get(0)
-	x.mu.Lock()
-	x.mu.machine.SetRingLimit(0) // so that node 1 has to catch up from a peer
-	x.mu.Unlock()
 	copy(want, fill('c', block.Size))
-	g.write(0, want[:block.Size])
+	g.evictRing(want[:block.Size]) // so that node 1 has to catch up from a peer
 	g.awaitComplete(0, others...)
 	s.nodes[1].start()
 	g.awaitComplete(0, all...)
 	s.wantIdenticalCopies(want)
-	if s.nodes[1].daemon.Counters().CaughtUpBytes.Load() == 0 {
-		t.Error("node 1 took no records from a peer: the test covers only half of its cases")
-	}
+	s.nodes[1].awaitRecordsFromPeer()
 
 	in := s.addNode("n6")
 	s.meta.replace(0, s.nodes[5], in)
 	s.meta.stepsAre(t, "hydrated", "finished")
-	made, _ := in.daemon.Store().Segment(segmentID(0, 101))
-	r := logstore.ReadResult{Buf: make([]byte, len(want))}
-	if err := made.ReadAt(made.SCL(), 0, 40, &r); err != nil {
-		t.Fatal(err)
-	}
-	s.decrypt(0, &r)
+	r := s.newest(in, 1, 40)
+	s.decrypt(0, r)
 	if differ(r.Data(), want) >= 0 {
 		t.Errorf("block %d of the new segment differs", differ(r.Data(), want)/block.Size)
 	}

@@ -204,9 +204,7 @@ func TestR8DaemonThatWasDownBecomesComplete(t *testing.T) {
 			t.Errorf("node %d differs in block %d", k, differ(got, want)/block.Size)
 		}
 	}
-	if s.nodes[3].daemon.Counters().CaughtUpBytes.Load() == 0 {
-		t.Error("node 3 fetched nothing from a peer: the test covers only half of its cases")
-	}
+	s.nodes[3].awaitRecordsFromPeer()
 	eventually(t, "nothing to report", func() bool { return len(g.v.Unhealthy()) == 0 })
 }
 
@@ -282,7 +280,7 @@ func TestR14ReadsStopWithTheLease(t *testing.T) {
 	}
 	g.wantBytes(0, fill('a', block.Size)) // five of six are down (B5)
 	s.meta.set(func() { s.meta.err = block.Errorf(block.Unavailable, "cut off") })
-	c.stopped.Add(int64(quorum.LeaseTerm))
+	c.stopped.Add(int64(quorum.LeaseWait)) // more than the term, because stamps run slightly ahead of a stopped clock
 	w, _ := g.h.startRead(0, block.Size)
 	wantKind(t, c.runUntil(t, w), block.Unavailable)
 	w, b := g.h.startRead(0, block.Size)

@@ -16,8 +16,19 @@ import (
 	"github.com/sextantdisk/sextant/metadata"
 )
 
-// shortIOTimeout is the I/O timeout for tests in which requests wait for data that never arrives.
-const shortIOTimeout = 8 * time.Second
+// openForLostData opens a gateway for requests that wait for data that never arrives. Only reads through
+// readLost have a short I/O timeout.
+func (s *system) openForLostData() (g *gateway, readLost func(off block.Offset, n int) error) {
+	s.hold = 8 * time.Second
+	g = s.open()
+	g.v.pauses.clientTimeout.Store(int64(testTimeout))
+	return g, func(off block.Offset, n int) error {
+		g.v.pauses.clientTimeout.Store(0)
+		defer g.v.pauses.clientTimeout.Store(int64(testTimeout))
+		w, _ := g.h.startRead(off, n)
+		return w.err(s.t)
+	}
+}
 
 // fakeOrigin is an in-memory origin: an image with holes.
 type fakeOrigin struct {
@@ -287,14 +298,12 @@ func TestK19OriginIsKeptUntilAllIsCopied(t *testing.T) {
 	t.Parallel()
 	p := newFakeOrigin(rand.New(rand.NewPCG(19, 19)), 4)
 	s := newSystem(t)
-	s.hold = shortIOTimeout
 	s.setOrigin(p)
 	p.gone = 3
-	g := s.open()
+	g, readLost := s.openForLostData()
 	g.wantBytes(0, p.image[:2*testPG])
 	eventually(t, "the other groups to be copied", func() bool { return g.v.groups.get(3) != nil && g.v.groups.get(1) != nil })
-	w, _ := g.h.startRead(block.Offset(2*testPG), block.Size)
-	if err := w.err(t); !errors.Is(err, block.Unavailable) {
+	if err := readLost(block.Offset(2*testPG), block.Size); !errors.Is(err, block.Unavailable) {
 		t.Errorf("a read of unavailable data ends with %v", err)
 	}
 	whole := false
@@ -361,9 +370,8 @@ func TestK19DamageDoesNotBlockOtherData(t *testing.T) {
 	p.rotten = BlockRange{block.Index(unitBlocks), unitBlocks}
 	at := block.Offset(unitBlocks) * block.Size
 	s := newSystem(t)
-	s.hold = shortIOTimeout
 	s.setOrigin(p)
-	g := s.open()
+	g, readLost := s.openForLostData()
 	eventually(t, "an attempt to end", func() bool { _, _, err := g.v.Brought(); return errors.Is(err, block.Corrupt) })
 	lost := 0
 	for b := range int(unitBlocks) {
@@ -380,8 +388,7 @@ func TestK19DamageDoesNotBlockOtherData(t *testing.T) {
 	if brought, _, _ := g.v.Brought(); lost == 0 || int(brought) != all-lost {
 		t.Errorf("%v were copied of %d, of which %d are lost", brought, all, lost)
 	}
-	w, _ := g.h.startRead(at, int(unitBlocks)*block.Size)
-	if err := w.err(t); err == nil {
+	if err := readLost(at, int(unitBlocks)*block.Size); err == nil {
 		t.Error("lost data can be read")
 	}
 	fresh := bytes.Repeat([]byte{7}, int(unitBlocks)*block.Size)

@@ -79,7 +79,8 @@ func TestR3RefusedReadEndsTheVolume(t *testing.T) {
 func TestR14AnswerAfterTheLeaseIsNotReturned(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
-	g := s.open()
+	c := newPausableClock().stop()
+	g := s.openOn(c)
 	g.write(0, fill('a', block.Size))
 	g.awaitComplete(0, all...)
 	g.prefer(0)
@@ -91,6 +92,7 @@ func TestR14AnswerAfterTheLeaseIsNotReturned(t *testing.T) {
 		eventually(t, "the node to be reported as down", func() bool { return !x.membership.Load().links[k].reads.up() })
 	}
 	s.cutOffMetadata()
+	c.stopped.Add(int64(time.Millisecond)) // so that no confirmation is as recent as the read
 	s.nodes[0].relay.hang.Store(true)
 	side := &x.membership.Load().links[0].reads
 	conn := side.out.Load()
@@ -104,6 +106,7 @@ func TestR14AnswerAfterTheLeaseIsNotReturned(t *testing.T) {
 		defer x.mu.Unlock()
 		return len(x.mu.reads) > 0
 	}
+	c.stopped.Add(int64(quorum.LeaseTerm))
 	eventually(t, "the lease to run out", func() bool {
 		x.mu.Lock()
 		defer x.mu.Unlock()
@@ -148,11 +151,16 @@ func (m *pausableClock) stop() *pausableClock {
 	return m
 }
 
+// resume lets a stopped clock run on from where it stands.
+func (m *pausableClock) resume() {
+	m.slept.Store(m.stopped.Load() - int64(m.Clock.Elapsed()))
+	m.stopped.Store(0)
+}
+
 // runUntil lets a stopped clock run until a request has completed, and returns the request's error.
 func (m *pausableClock) runUntil(t *testing.T, w *testWaiter) error {
 	t.Helper()
-	m.slept.Store(m.stopped.Load() - int64(m.Clock.Elapsed()))
-	m.stopped.Store(0)
+	m.resume()
 	defer m.stop()
 	return w.err(t)
 }
@@ -201,13 +209,13 @@ func TestR14SuspendedTimeCounts(t *testing.T) {
 func TestR14StoppedClockIsFenced(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
-	mood := newPausableClock()
-	former := s.openOn(mood)
+	former := s.openOn(newPausableClock().stop())
 	former.write(0, fill('a', block.Size))
 	former.awaitComplete(0, all...)
 	s.cutOffMetadata()
-	mood.stopped.Store(int64(mood.Elapsed()))
-	s.open().write(0, fill('b', block.Size))
+	successor := s.open()
+	successor.write(0, fill('b', block.Size))
+	successor.awaitComplete(0, all...)
 	if !former.v.emptyKnown() {
 		t.Fatal("the stopped clock advances")
 	}
@@ -219,10 +227,14 @@ func TestR14StoppedClockIsFenced(t *testing.T) {
 // writerLog is a fake metadata service that records the writer reported by the last heartbeat.
 type writerLog struct {
 	stubRegistry
-	epoch atomic.Uint32
+	epoch   atomic.Uint32
+	reports atomic.Int32 // heartbeats that have named a writer
 }
 
 func (w *writerLog) Heartbeat(_ context.Context, r segmentd.Report) (segmentd.Orders, error) {
+	if r.Writers[testVolume] != 0 {
+		w.reports.Add(1)
+	}
 	w.epoch.Store(uint32(r.Writers[testVolume]))
 	return segmentd.Orders{}, nil
 }
@@ -254,8 +266,9 @@ func TestL13IdleClientIsReported(t *testing.T) {
 	eventually(t, "the write to be reported", reported)
 	mood.stopped.Store(int64(mood.Elapsed())) // this stops the periodic pings
 	eventually(t, "a heartbeat without writers", func() bool { return !reported() })
+	before := heard.reports.Load() // only one heartbeat reports the ping, and polling could miss it
 	g.v.pingCopies(0)
-	eventually(t, "the ping to be reported", reported)
+	eventually(t, "the ping to be reported", func() bool { return heard.reports.Load() > before })
 }
 
 // seesEmpty reports whether a gateway that was cut off, and does not know a group, still reads
@@ -288,6 +301,12 @@ func (g *gateway) cutOff() {
 	g.v.confirmed.Store(int64(g.v.now()))
 }
 
+// extendLease gives the gateway a lease that outlasts the test, so that no read is repeated after a stall.
+func (g *gateway) extendLease() {
+	g.s.cutOffMetadata() // a renewal would shorten it
+	g.v.confirmed.Store(int64(g.v.now() + time.Hour))
+}
+
 // TestR14GroupOfAShortLivedOwner has a gateway place a group and then lose the volume while its own
 // predecessor may still treat the group as empty.
 func TestR14GroupOfAShortLivedOwner(t *testing.T) {
@@ -295,7 +314,7 @@ func TestR14GroupOfAShortLivedOwner(t *testing.T) {
 	s := newSystem(t)
 	first := s.open()
 	first.cutOff()
-	second := s.open()
+	second := s.openOn(newPausableClock().stop()) // its wait does not end
 	unanswered := second.h.startWrite(0, fill('b', block.Size))
 	second.awaitEpochOpen(t)
 	if !unanswered.pending() {
@@ -310,7 +329,8 @@ func TestR14GroupOfAShortLivedOwner(t *testing.T) {
 func TestR14GroupWhoseOwnerDoesNotKnowIt(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
-	first := s.open()
+	c := newPausableClock().stop()
+	first := s.openOn(c)
 	s.meta.set(func() { s.meta.lose = true })
 	first.h.startWrite(0, fill('b', block.Size))
 	eventually(t, "the group to be placed", func() (done bool) {
@@ -322,6 +342,7 @@ func TestR14GroupWhoseOwnerDoesNotKnowIt(t *testing.T) {
 	if !first.seesEmpty() {
 		t.Fatal("it knows the group")
 	}
+	c.resume()
 	ackedWhileEmpty(t, s.open(), first)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/certs"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
+	"github.com/sextantdisk/sextant/internal/wireclient"
 	"github.com/sextantdisk/sextant/logstore"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume/pg"
@@ -153,17 +154,27 @@ func (m *fakeMetadata) stepsAre(t *testing.T, want ...string) {
 	})
 }
 
-// newest returns the first blocks of a replacement segment of group 0 on this node. made is the
+// newest returns the first blocks of a replacement segment of group 0 on node n. made is the
 // number of the replacement.
-func (n *node) newest(t *testing.T, made int, blocks block.Count) []byte {
+func (s *system) newest(n *node, made int, blocks block.Count) *logstore.ReadResult {
+	t := s.t
 	t.Helper()
 	g, ok := n.daemon.Store().Segment(segmentID(0, 100+made))
 	if !ok {
 		t.Fatalf("node %s has no new segment", n.name)
 	}
+	// A pull that found the segment empty may begin to copy leaves after it has all records. If the
+	// change ends meanwhile, the donor refuses the pull's membership epoch, and only gossip resumes it.
+	var peers []wireclient.Peer
+	s.meta.set(func() {
+		for _, p := range s.meta.pgLocked(0).Segments {
+			peers = append(peers, wireclient.Peer{Segment: p.ID, Node: p.Node, Disk: p.Disk, Address: p.Address})
+		}
+	})
+	n.peers.Store(&peers)
+	n.gossips.Store(true)
 	r := logstore.ReadResult{Buf: make([]byte, int(blocks)*block.Size)}
 	var err error
-	// A pull that found the segment empty may begin to copy leaves after the gateway has sent it everything.
 	eventually(t, "the new segment to finish copying leaves", func() bool {
 		err = g.ReadAt(g.SCL(), 0, blocks, &r)
 		return block.KindOf(err) != block.Unavailable
@@ -171,7 +182,7 @@ func (n *node) newest(t *testing.T, made int, blocks block.Count) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return slices.Clone(r.Data())
+	return &r
 }
 
 // load writes continuously to group 0, one block at a time, starting from the contents in image.
@@ -222,15 +233,17 @@ func TestR26SegmentIsReplacedUnderLoad(t *testing.T) {
 	if m := r.member(x.v.cfg.Pool.link(Daemon{Node: in.name, Disk: in.daemon.Identity().Disk})); m != 6 || r.links[5] != nil || r.quorum.Joint() {
 		t.Fatalf("the new segment is member %d of %v; in place 5 is %v", m, r.quorum, r.links[5])
 	}
-	left := s.log(0, 5).SCL()
+	x.mu.Lock()
+	left := x.mu.machine.Tail() // the old segment may still be storing records up to here
+	x.mu.Unlock()
 	g.write(0, fill(77, block.Size))
 	g.awaitComplete(0, 0, 1, 2, 3, 4, 6)
 	copy(image, fill(77, block.Size))
-	if got := in.newest(t, 1, 32); !slices.Equal(got, image) {
+	if got := s.newest(in, 1, 32).Data(); !slices.Equal(got, image) {
 		t.Errorf("block %d of the new copy differs", differ(got, image)/block.Size)
 	}
-	if now := s.log(0, 5).SCL(); now != left {
-		t.Errorf("the segment that left went from %v to %v", left, now)
+	if now := s.log(0, 5).SCL(); now > left {
+		t.Errorf("the segment left by %v, but went on to %v", left, now)
 	}
 }
 

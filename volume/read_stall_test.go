@@ -43,7 +43,7 @@ func TestR15ReplyThatStopsHalfwayIsAbandoned(t *testing.T) {
 	if why := d.cause(nil); why == nil || !strings.Contains(why.Error(), "halfway") {
 		t.Errorf("the connection ended because of: %v", why)
 	}
-	if ran := time.Since(began); ran < rehedgeDelay {
+	if ran := time.Since(began); ran < rehedgeDelay-maxWatchStep { // the pause counts as one step
 		t.Errorf("the reply was abandoned when the gateway had run for %v", ran)
 	}
 }

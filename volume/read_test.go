@@ -74,9 +74,7 @@ func TestB3DamagedCopiesAreHiddenAndRepaired(t *testing.T) {
 			t.Errorf("node %d holds other bytes", k)
 		}
 	}
-	if g.v.Counters().Mended.Load() == 0 {
-		t.Error("nothing was counted as repaired")
-	}
+	eventually(t, "a repair to be counted", func() bool { return g.v.Counters().Mended.Load() > 0 })
 }
 
 // TestB3CorruptionInTransitIsRetried checks that data corrupted between segment and gateway does
@@ -230,9 +228,10 @@ func TestR15LateReadIsHedged(t *testing.T) {
 	g.awaitComplete(0, all...)
 	release := s.nodes[2].stallIO(faultfs.Read)
 	slow := g.prefer(2)
-	g.v.hedgeBudget.tokens.Store(3 * hedgeShare)
+	g.extendLease()
 	stalledAt := time.Now()
 	for range 3 {
+		g.v.hedgeBudget.tokens.Store(hedgeShare)
 		if g.wantBytes(0, p); slow.unresponsive() {
 			t.Error("a read waited until the daemon was unresponsive, although a hedged read was allowed")
 		}
@@ -254,7 +253,7 @@ func TestR15LateReadIsHedged(t *testing.T) {
 func TestR15SlowReadsAreNotMultiplied(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
-	g := s.open()
+	g := s.openOn(newPausableClock().stop()) // only the test finds the read overdue
 	p := fill('a', block.Size)
 	g.write(0, p)
 	g.awaitComplete(0, all...)
@@ -461,7 +460,7 @@ func TestR12UncommittedWritesAreNotRead(t *testing.T) {
 func TestR13FloorFollowsTheReads(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
-	g := s.open()
+	g := s.openOn(newPausableClock().stop()) // its lease does not expire
 	g.write(0, fill('a', block.Size))
 	g.awaitComplete(0, all...)
 	x := g.v.groups.get(0)
@@ -537,6 +536,7 @@ func TestPreferredCopyServesAllReads(t *testing.T) {
 	g.v.hedgeBudget.tokens.Store(hedgeBurst * hedgeShare)
 	g.v.groups.get(0).readCount.Store(rotateEvery - 1)
 	g.prefer(k)
+	g.extendLease()
 	for range rotateEvery - 1 {
 		g.wantBytes(0, p)
 	}

@@ -68,6 +68,7 @@ func TestE8OldDataIsReencrypted(t *testing.T) {
 		clear(want[30*block.Size : 32*block.Size])
 		far := fill('b', 3*block.Size)
 		g.write(2*block.Offset(testPG)+5*block.Size, far)
+		g.awaitComplete(0, all...) // an empty segment would copy leaves instead of records
 		if restart {
 			s.meta.set(func() { s.keys, s.meta.rewrite, s.meta.volume.Rewritten = nextKeys, true, testPG })
 			g.stop()

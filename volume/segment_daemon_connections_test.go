@@ -17,17 +17,17 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/flow"
+	"github.com/sextantdisk/sextant/internal/payloadchain"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 	"github.com/sextantdisk/sextant/volume/pg"
 )
 
 // manualDeadlines is a real clock under which Pool.watchLinks never runs, so that the test decides
-// when deadlines are checked. Handshakes either never time out or do so immediately.
+// when deadlines are checked.
 type manualDeadlines struct {
 	clock.Clock
-	impatient atomic.Bool
-	checked   time.Duration
+	checked time.Duration
 }
 
 func (c *manualDeadlines) NewTimer(d time.Duration) clock.Timer {
@@ -35,13 +35,6 @@ func (c *manualDeadlines) NewTimer(d time.Duration) clock.Timer {
 		return c.Clock.NewTimer(time.Hour)
 	}
 	return c.Clock.NewTimer(d)
-}
-
-func (c *manualDeadlines) Now() time.Time {
-	if c.impatient.Load() {
-		return c.Clock.Now().Add(-time.Hour)
-	}
-	return c.Clock.Now().Add(time.Hour)
 }
 
 // check advances the deadlines of l by flow.CheckEvery.
@@ -65,7 +58,9 @@ func (c *manualDeadlines) until(t *testing.T, l *link, what string, ok func() bo
 func openWatched(t *testing.T) (*gateway, *manualDeadlines, *link) {
 	t.Helper()
 	c := &manualDeadlines{Clock: clock.Real()}
-	g := newSystem(t).openOn(c)
+	s := newSystem(t)
+	s.chains = payloadchain.Never // a backlog would otherwise take the payloads off the links
+	g := s.openOn(c)
 	g.write(0, fill('a', block.Size))
 	g.awaitComplete(0, all...)
 	l := g.v.groups.get(0).membership.Load().links[5]
@@ -170,9 +165,9 @@ func TestL4StalledConnectionsAreReplaced(t *testing.T) {
 	g, c, l := openWatched(t)
 	records, reads := l.out.Load(), l.reads.out.Load()
 	g.s.nodes[5].relay.hang.Store(true)
-	c.impatient.Store(true)
-	c.until(t, l, "both connections to end", func() bool { return l.out.Load() != records && l.reads.out.Load() != reads })
-	c.impatient.Store(false)
+	c.until(t, l, "the link to stall", records.deadline.stalled)
+	// There are no further checks, so only the unanswered probe can end them.
+	eventually(t, "both connections to end", func() bool { return l.out.Load() != records && l.reads.out.Load() != reads })
 	g.s.nodes[5].relay.hang.Store(false)
 	g.write(0, fill('b', block.Size))
 	g.awaitComplete(0, all...)
@@ -189,7 +184,6 @@ func TestL4ReadConnectionHasItsOwnDeadline(t *testing.T) {
 	w, _ := g.h.startRead(0, block.Size)
 	eventually(t, "node 5 to be asked", func() bool { return l.reads.inFlight.Load() > 0 })
 	records := l.out.Load()
-	c.impatient.Store(true)
 	c.until(t, l, "the read connection to end", func() bool {
 		l.fetches.Add(1) // the record connection keeps answering
 		return l.reads.deadline.Load() != d
@@ -197,7 +191,6 @@ func TestL4ReadConnectionHasItsOwnDeadline(t *testing.T) {
 	if l.out.Load() != records {
 		t.Error("the record connection ended, too")
 	}
-	c.impatient.Store(false)
 	g.s.nodes[5].relay.hang.Store(false)
 	if err := w.err(t); err != nil {
 		t.Fatal(err)

@@ -82,9 +82,7 @@ func TestVolumeOverTLS(t *testing.T) {
 	g.evictRing(want[:block.Size]) // so that node 1 has to catch up from a peer
 	s.nodes[1].start()
 	g.awaitComplete(0, all...)
-	if s.nodes[1].daemon.Counters().CaughtUpBytes.Load() == 0 {
-		t.Error("node 1 took nothing from a peer: the test covers only half of its cases")
-	}
+	s.nodes[1].awaitRecordsFromPeer()
 
 	for i := range 12 { // break one or two links at a time in the middle of a frame
 		for k := range 1 + i%2 {

@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/slab"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/volume"
 	"github.com/sextantdisk/sextant/volume/quorum"
@@ -127,7 +128,7 @@ func (noFlush) Flush() {}
 // report a hole, or acknowledge a zeroing request (R14, T6).
 func TestR14NothingIsEmptyPastTheLease(t *testing.T) {
 	defer goleak.VerifyNone(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.Patience())
 	defer cancel()
 	fake := clock.NewFake(time.Time{})
 	m := &cutOff{renewed: make(chan struct{}, 1)}
