@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"sync"
@@ -53,6 +54,11 @@ type client struct {
 // dial connects and reads the greeting.
 func dial(t *testing.T, s *nbdtest.Running) *client {
 	t.Helper()
+	if s.Addr == "" { // see serveVirtual
+		ours, theirs := net.Pipe()
+		go s.Server.ServeConn(theirs)
+		return greeted(t, ours)
+	}
 	return dialOn(t, "tcp", s.Addr)
 }
 
@@ -62,6 +68,12 @@ func dialOn(t *testing.T, network, addr string) *client {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return greeted(t, nc)
+}
+
+// greeted reads the greeting from a new connection.
+func greeted(t *testing.T, nc net.Conn) *client {
+	t.Helper()
 	t.Cleanup(func() { nc.Close() })
 	nc.SetDeadline(time.Now().Add(testWait))
 	c := &client{t: t, Conn: nc}
@@ -153,14 +165,10 @@ func (c *client) take(n int) []byte {
 	return p
 }
 
-// endWait is the timeout of wantEnd. It is below the default handshake timeout, so that the latter
-// cannot be what closes the connection.
-const endWait = 5 * time.Second
-
 // wantEnd expects the server to close the connection without sending another byte.
 func (c *client) wantEnd() {
 	c.t.Helper()
-	c.SetReadDeadline(time.Now().Add(endWait))
+	c.SetReadDeadline(time.Now().Add(testWait))
 	var p [1]byte
 	n, err := c.Read(p[:])
 	if n != 0 || err == nil {
@@ -286,17 +294,35 @@ const diskSize = 64 * block.MiB
 // serve starts a server over a writable disk "disk" and a read-only "ro".
 func serve(t *testing.T, change func(*nbd.Config, *nbdtest.Backend)) (*nbdtest.Running, *nbdtest.Backend) {
 	t.Helper()
+	cfg, b := configure(change)
+	return nbdtest.Serve(t, cfg), b
+}
+
+// serveVirtual is like serve, for a test of timeouts inside synctest.Test. Clients connect through
+// pipes, which have no buffer.
+func serveVirtual(t *testing.T, change func(*nbd.Config, *nbdtest.Backend)) (*nbdtest.Running, *nbdtest.Backend) {
+	t.Helper()
+	cfg, b := configure(change)
+	cfg.Log = slog.New(slog.DiscardHandler)
+	s, err := nbd.NewServer(cfg)
+	testutil.Must(t, err)
+	t.Cleanup(func() { s.Close() })
+	return &nbdtest.Running{Server: s}, b
+}
+
+func configure(change func(*nbd.Config, *nbdtest.Backend)) (nbd.Config, *nbdtest.Backend) {
 	b := nbdtest.NewBackend(
 		nbd.Export{Name: "disk", Description: "a disk", Size: diskSize},
 		nbd.Export{Name: "ro", Size: diskSize, ReadOnly: true},
 		nbd.Export{Name: "coarse", Size: diskSize, MinBlock: 512},
 		nbd.Export{Name: "huge", Size: 16 * block.GiB},
 	)
-	cfg := nbd.Config{Backend: b}
+	// The handshake timeout must not be what closes a connection for wantEnd.
+	cfg := nbd.Config{Backend: b, HandshakeTimeout: 10 * testWait}
 	if change != nil {
 		change(&cfg, b)
 	}
-	return nbdtest.Serve(t, cfg), b
+	return cfg, b
 }
 
 // pattern returns n bytes that depend on seed.

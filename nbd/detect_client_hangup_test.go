@@ -88,7 +88,7 @@ func TestD12WritesWaitForOlderConnections(t *testing.T) {
 	t.Parallel()
 	held := make(chan *nbd.Request, 100)
 	s, b := serve(t, limitToTwo(held))
-	old := session(t, s, "disk")
+	old, began := session(t, s, "disk"), time.Now()
 	old.writes(1, 6)
 	waiting := []*nbd.Request{<-held, <-held}
 	defer func() { // if the test fails, the server must not wait for these
@@ -102,7 +102,7 @@ func TestD12WritesWaitForOlderConnections(t *testing.T) {
 	newer.wantSimple(7, nbd.OK)
 	newer.take(1)
 	newer.request(0, write, 8, 5*block.Size, 1, []byte{'n'})
-	for i := range 6 {
+	for i := range 4 {
 		select {
 		case r := <-held:
 			r.Complete(nil)
@@ -111,11 +111,17 @@ func TestD12WritesWaitForOlderConnections(t *testing.T) {
 		}
 		do(b, waiting[0])
 		old.wantSimple(uint64(i+1), nbd.OK)
-		if waiting = waiting[1:]; i < 4 {
-			waiting = append(waiting, <-held)
-		}
+		waiting = append(waiting[1:], <-held)
 	}
 	last := <-held
+	if took := time.Since(began); took < nbd.SettleTimeForTesting {
+		t.Errorf("the write was begun after %v, before the older connection had time to send a backlog", took)
+	}
+	for i := range 2 {
+		do(b, waiting[0])
+		waiting = waiting[1:]
+		old.wantSimple(uint64(i+5), nbd.OK)
+	}
 	if last.Offset != 5*block.Size || last.Length != 1 {
 		t.Errorf("%v of %d bytes at %d came last", last.Op, last.Length, last.Offset)
 	}
@@ -172,12 +178,10 @@ func TestD12BusyConnectionDelaysWritesBriefly(t *testing.T) {
 	}
 	old.Close()
 	newer.Close()
-	for { // the server waits for the requests that it has submitted
-		select {
-		case r := <-held:
-			r.Complete(nil)
-		case <-time.After(100 * time.Millisecond):
-			return
+	until(t, "both devices are closed", func() bool {
+		for len(held) > 0 { // the server waits for the requests that it has submitted
+			(<-held).Complete(nil)
 		}
-	}
+		return b.Closed.Load() == 2
+	})
 }

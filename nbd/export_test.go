@@ -2,6 +2,9 @@ package nbd
 
 import "time"
 
+// SettleTimeForTesting is settleTime.
+const SettleTimeForTesting = settleTime
+
 // SetStallTimeForTesting overrides stallTimeMax. Call it before the server has clients.
 func SetStallTimeForTesting(s *Server, d time.Duration) { s.evictor.after = d }
 

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -270,66 +271,75 @@ func TestN12NothingIsOpenedBeforeGo(t *testing.T) {
 	until(t, "the device is closed", func() bool { return b.Closed.Load() == 1 })
 }
 
-// shortHandshake is a handshake timeout that tests can wait out, and that a client on a busy
-// machine still meets.
+// shortHandshake is the handshake timeout of the tests in virtual time.
 const shortHandshake = time.Second
 
 func TestN12HandshakeDeadline(t *testing.T) {
 	t.Parallel()
-	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.HandshakeTimeout = shortHandshake })
-	opened := session(t, s, "disk")
-	silent, greeted, half := dial(t, s), hello(t, s), hello(t, s)
-	half.put([]byte("IHAVEOPT"), u32(goOpt), u32(10), []byte("half"))
-	silent.wantEnd()
-	greeted.wantEnd()
-	half.wantEnd()
-	// The timeout no longer applies once a client has opened an export.
-	<-time.After(shortHandshake)
-	opened.alive()
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := serveVirtual(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.HandshakeTimeout = shortHandshake })
+		opened, began := session(t, s, "disk"), time.Now()
+		silent, flagged, half := dial(t, s), hello(t, s), hello(t, s)
+		half.put([]byte("IHAVEOPT"), u32(goOpt), u32(10), []byte("half"))
+		silent.wantEnd()
+		flagged.wantEnd()
+		half.wantEnd()
+		if took := time.Since(began); took != shortHandshake {
+			t.Errorf("the connections ended after %v, want %v", took, shortHandshake)
+		}
+		// The timeout no longer applies once a client has opened an export.
+		<-time.After(shortHandshake)
+		opened.alive()
+	})
 }
 
 // nbdinfo --list sends two options for each of 4,096 volumes, which takes longer than the handshake
 // timeout. So the timeout restarts with each option.
 func TestN12ListOfManyVolumes(t *testing.T) {
-	const limit = shortHandshake
-	s, _ := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.HandshakeTimeout = limit })
-	c, began, asked := hello(t, s), time.Now(), 0
-	for ; asked < 2*4096 || time.Since(began) < 3*limit/2; asked++ {
-		c.option(info, goData("disk"))
-		c.wantReply(info, infoReply)
-		c.wantReply(info, ack)
-		if asked > 2*4096 { // if this was fast, spend the remaining time on a few options
-			<-time.After(limit / 10)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const limit = shortHandshake
+		s, _ := serveVirtual(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.HandshakeTimeout = limit })
+		c, began, asked := hello(t, s), time.Now(), 0
+		for ; asked < 2*4096 || time.Since(began) < 3*limit/2; asked++ {
+			c.option(info, goData("disk"))
+			c.wantReply(info, infoReply)
+			c.wantReply(info, ack)
+			if asked > 2*4096 { // only these options take virtual time
+				<-time.After(limit / 10)
+			}
 		}
-	}
-	c.option(goOpt, goData("disk"))
-	c.wantReply(goOpt, infoReply)
-	c.wantReply(goOpt, ack)
-	c.alive()
+		c.option(goOpt, goData("disk"))
+		c.wantReply(goOpt, infoReply)
+		c.wantReply(goOpt, ack)
+		c.alive()
+	})
 }
 
 // Time spent in the backend does not count toward the handshake timeout.
 func TestN12BackendTimeIsNotHandshakeTime(t *testing.T) {
 	t.Parallel()
-	s, _ := serve(t, func(c *nbd.Config, b *nbdtest.Backend) {
-		c.HandshakeTimeout = shortHandshake
-		b.OnOpen = func(_ context.Context, name string) error {
-			<-time.After(3 * shortHandshake / 2)
-			if name == "ro" {
-				return block.Errorf(block.Held, "another gateway holds it")
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := serveVirtual(t, func(c *nbd.Config, b *nbdtest.Backend) {
+			c.HandshakeTimeout = shortHandshake
+			b.OnOpen = func(_ context.Context, name string) error {
+				<-time.After(3 * shortHandshake / 2)
+				if name == "ro" {
+					return block.Errorf(block.Held, "another gateway holds it")
+				}
+				return nil
 			}
-			return nil
+		})
+		c := hello(t, s)
+		c.option(goOpt, goData("ro"))
+		if got := c.wantReply(goOpt, errPolicy); string(got) != "another gateway holds it" {
+			t.Errorf("message %q", got)
 		}
+		c.option(goOpt, goData("disk"))
+		c.wantReply(goOpt, infoReply)
+		c.wantReply(goOpt, ack)
+		c.alive()
 	})
-	c := hello(t, s)
-	c.option(goOpt, goData("ro"))
-	if got := c.wantReply(goOpt, errPolicy); string(got) != "another gateway holds it" {
-		t.Errorf("message %q", got)
-	}
-	c.option(goOpt, goData("disk"))
-	c.wantReply(goOpt, infoReply)
-	c.wantReply(goOpt, ack)
-	c.alive()
 }
 
 func TestN12TooManyHandshakes(t *testing.T) {

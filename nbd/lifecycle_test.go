@@ -117,7 +117,7 @@ func TestN40Shutdown(t *testing.T) {
 	if b.Closed.Load() != 2 || len(held) != 0 {
 		t.Errorf("%d devices closed, %d late requests, want 2 and 0", b.Closed.Load(), len(held))
 	}
-	if _, err := net.Dial("tcp", s.Addr); err == nil {
+	if _, err := net.Dial("unix", s.Socket); err == nil { // another server may have the TCP port by now
 		t.Error("the server still listens")
 	}
 }
@@ -345,9 +345,9 @@ func TestN19BadExports(t *testing.T) {
 }
 
 // The test runs its own binary as a child process, which takes its socket from systemd's
-// environment variables.
+// environment variables. It is not parallel: until its exec, a child keeps open the sockets that
+// other tests close.
 func TestSocketActivation(t *testing.T) {
-	t.Parallel()
 	if os.Getenv("NBD_TEST_ACTIVATED") != "" {
 		activatedChild(t)
 		return
@@ -392,9 +392,8 @@ func TestSocketActivation(t *testing.T) {
 }
 
 // TestConnectedSocketIsNoListener checks that a connected socket is rejected. systemd passes one
-// with Accept=yes.
+// with Accept=yes. Like TestSocketActivation, it is not parallel.
 func TestConnectedSocketIsNoListener(t *testing.T) {
-	t.Parallel()
 	if os.Getenv("NBD_TEST_CONNECTED") != "" {
 		if got, err := nbd.ActivationListeners(); err == nil || !strings.Contains(err.Error(), "not a listening socket") {
 			t.Errorf("%d listeners, %v", len(got), err)

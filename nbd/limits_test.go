@@ -3,6 +3,7 @@ package nbd_test
 import (
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -73,9 +74,11 @@ func stuckClients(t *testing.T, s *nbdtest.Running, n int) []*client {
 	for range n {
 		c := session(t, s, "disk")
 		stuck = append(stuck, c)
+		var all []byte
 		for i := range 64 {
-			c.request(0, read, uint64(i), 0, 8<<20, nil)
+			all = cat(all, u32(0x25609513), u16(0), u16(read), u64(uint64(i)), u64(0), u32(8<<20))
 		}
+		c.put(all) // one write, because the server stops reading
 	}
 	return stuck
 }
@@ -100,6 +103,7 @@ func TestStuckClientsBlockOnlyThemselves(t *testing.T) {
 	good.read(0, 8<<20)
 	for _, c := range stuck { // the clients resume, and get all their replies
 		for i := range 64 {
+			c.SetDeadline(time.Now().Add(testWait)) // all replies together can take longer
 			c.wantSimple(uint64(i), nbd.OK)
 			if _, err := io.CopyN(io.Discard, c, 8<<20); err != nil {
 				t.Fatal(err)
@@ -110,22 +114,24 @@ func TestStuckClientsBlockOnlyThemselves(t *testing.T) {
 }
 
 // If stuck clients use up the memory that others are waiting for, they are disconnected. Clients
-// that read their replies are not. It is not parallel, because a starved client would look stuck.
+// that read their replies are not. It runs in virtual time, because a starved client would look stuck.
 func TestManyStuckClientsAreDisconnected(t *testing.T) {
-	const total = 128 * block.MiB
-	s, b := serve(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.ConnBytes, c.ServerBytes = 64*block.MiB, total })
-	nbd.SetStallTimeForTesting(s.Server, 200*time.Millisecond)
-	b.Disk("disk").Write(0, pattern(1, 8<<20))
-	stuckClients(t, s, 8)
-	until(t, "they have taken most of the memory", func() bool { return s.Server.Stats().InFlight > total/2 })
-	good := session(t, s, "disk")
-	for range 3 {
-		good.do(0, write, 0, uint32(nbd.MaxPayload), make([]byte, nbd.MaxPayload), nbd.OK)
-		good.read(0, uint32(nbd.MaxPayload))
-	}
-	if n := s.Server.Stats().Conns; n == 9 {
-		t.Error("no connection was closed")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const total = 128 * block.MiB
+		s, b := serveVirtual(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.ConnBytes, c.ServerBytes = 64*block.MiB, total })
+		nbd.SetStallTimeForTesting(s.Server, 200*time.Millisecond)
+		b.Disk("disk").Write(0, pattern(1, 8<<20))
+		stuckClients(t, s, 8)
+		until(t, "they have taken most of the memory", func() bool { return s.Server.Stats().InFlight > total/2 })
+		good := session(t, s, "disk")
+		for range 3 {
+			good.do(0, write, 0, uint32(nbd.MaxPayload), make([]byte, nbd.MaxPayload), nbd.OK)
+			good.read(0, uint32(nbd.MaxPayload))
+		}
+		if n := s.Server.Stats().Conns; n == 9 {
+			t.Error("no connection was closed")
+		}
+	})
 }
 
 // Small unread replies are bounded too, by the limit on requests.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sextantdisk/sextant/internal/certs"
@@ -220,19 +221,27 @@ func TestN40CleanTLSShutdown(t *testing.T) {
 // TestC10StalledHandshakesBlockNoOtherClient checks that clients that start TLS and then stall take
 // no handshake slot from others, and are disconnected at the timeout.
 func TestC10StalledHandshakesBlockNoOtherClient(t *testing.T) {
-	const patience = time.Second
-	s, cfg := serveTLS(t, func(c *nbd.Config) { c.HandshakeTimeout = patience })
-	var strangers []*client
-	for range 4 * runtime.GOMAXPROCS(0) {
+	t.Parallel()
+	stall := func(t *testing.T, s *nbdtest.Running) *client {
 		c := hello(t, s)
 		c.option(startTLS, nil)
 		c.wantReply(startTLS, ack)
-		strangers = append(strangers, c)
+		return c
+	}
+	s, cfg := serveTLS(t, func(c *nbd.Config) { c.Handshakes = 4*runtime.GOMAXPROCS(0) + 1 })
+	for range 4 * runtime.GOMAXPROCS(0) {
+		stall(t, s)
 	}
 	session(t, s, "disk", func(c *client) { c.secure(cfg) }).alive()
-	for _, c := range strangers {
-		c.wantEnd()
-	}
+
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := serveVirtual(t, func(c *nbd.Config, _ *nbdtest.Backend) { c.TLS, c.HandshakeTimeout = &tls.Config{}, shortHandshake })
+		began := time.Now()
+		stall(t, s).wantEnd()
+		if took := time.Since(began); took != shortHandshake {
+			t.Errorf("the connection ended after %v, want %v", took, shortHandshake)
+		}
+	})
 }
 
 // logBuffer collects a server's log output.
