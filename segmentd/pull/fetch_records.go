@@ -14,7 +14,7 @@ func (m *Machine) fetchRecords() {
 	if m.asked || m.unsaved >= Window {
 		return
 	}
-	if m.mixed || m.empty && m.allReported() && m.someSettled() {
+	if m.mixed || m.empty && m.after < m.upTo && m.allReported() && m.someSettled() {
 		if m.unsaved == 0 {
 			m.switchToLeaves()
 		}

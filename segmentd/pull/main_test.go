@@ -358,6 +358,18 @@ func TestR22FromNothingByLeaves(t *testing.T) {
 	s.step(stand(0, 100, 0), "records 0 (0, 100]")
 }
 
+// R22: a segment that was empty copies no leaves once it has all records. The gateway may already
+// count it as complete, and a hydration would make it unreadable.
+func TestR22NoLeavesAfterTheLastRecord(t *testing.T) {
+	s := &driver{t: t}
+	s.step(Input{Kind: Begin, UpTo: 100, Peers: 1}, "discover, records 0 (0, 100]")
+	s.step(Input{Kind: Page, Prev: 0, Last: 100}, "")
+	s.step(Input{Kind: Found, Peers: 1}, "")
+	s.step(stand(0, 100, 90), "")
+	s.step(Input{Kind: Saved, SCL: 100}, "")
+	s.phase(Done)
+}
+
 // R22: a peer that has missed writes supplies leaves only if no current one can.
 func TestR22StalePeerIsTheLastDonor(t *testing.T) {
 	s := &driver{t: t}
