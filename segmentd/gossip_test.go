@@ -202,5 +202,5 @@ func TestR29ExcludedCopyCatchesUpFromNewerMembers(t *testing.T) {
 	out.rot(data('a'+11, 1)) // the first block of record 11
 	out.send((&wire.Read{Identity: out.ident(), At: lsn(1, 30), Block: 3*512 + 77, Count: 1}).Append(nil, wire.TypeRead, 1))
 	out.refused(block.Corrupt)
-	eventually(t, "the block to be repaired", func() bool { return out.Counters().Mended.Load() == 1 })
+	out.pass("the block to be repaired", busyDiskDelay, func() bool { return out.Counters().Mended.Load() == 1 })
 }

@@ -57,13 +57,18 @@ func (d *daemon) restarted(change func(*memfs.FS)) *daemon {
 
 func unchanged(*memfs.FS) {}
 
-// rotAll damages every block of the records in the first log file.
+// rotAll damages every block of the records in the first log file, which has them in this order.
 func (d *daemon) rotAll(recs []wire.Record) {
 	name := "/data/log/" + format.LogName(1)
-	raw := []byte(d.contents(name))
+	raw, at := []byte(d.contents(name)), 0
 	for _, r := range recs {
 		for p := range slices.Chunk(r.Payload, block.Size) {
-			d.disk.Damage(name, bytes.Index(raw, p)+100, 1)
+			skip := bytes.Index(raw[at:], p)
+			if skip < 0 {
+				d.t.Fatalf("%s lacks a block of record %v", name, r.LSN)
+			}
+			d.disk.Damage(name, at+skip+100, 1)
+			at += skip + block.Size
 		}
 	}
 }
@@ -85,6 +90,12 @@ func (d *daemon) holds(recs []wire.Record) {
 
 func (d *daemon) undamaged() bool { return d.Report().Unmended == 0 }
 
+// suspectsSaved reports whether a restart after a power failure would find a suspect file.
+func (d *daemon) suspectsSaved() bool {
+	raw, _ := readFile(d.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), 0), "/data/"+scrubFile)
+	return strings.Contains(string(raw), "suspect_files")
+}
+
 func shortLists(c *logstore.Config) { c.DamageLimit = 3 }
 
 // One read meets one of many damaged blocks. The disk is reported as damaged until all are repaired,
@@ -98,10 +109,7 @@ func TestS4DamageIsRepairedOrReported(t *testing.T) {
 	if err := d.segments.all()[0].log.Verify(9); block.KindOf(err) != block.Corrupt {
 		t.Fatal(err)
 	}
-	eventually(t, "the file is durably suspect", func() bool {
-		raw, _ := readFile(d.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), 0), "/data/"+scrubFile)
-		return strings.Contains(string(raw), "suspect_files")
-	})
+	eventually(t, "the file is durably suspect", d.suspectsSaved)
 
 	d = d.restarted(unchanged)
 	d.beat()
@@ -134,6 +142,7 @@ func TestS4UnrepairableBlocksStayReported(t *testing.T) {
 	d.ScrubNow()
 	d.pass("the other blocks are repaired", time.Second, func() bool { return d.Report().Mended == 8 })
 	d.holds(recs[2:])
+	d.pass("the file is durably suspect", time.Second, d.suspectsSaved)
 	d = d.restarted(unchanged)
 	d.pass("the damage is listed again", time.Second, func() bool {
 		if d.undamaged() {
