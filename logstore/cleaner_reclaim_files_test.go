@@ -391,13 +391,14 @@ func TestCleanerWorksByItself(t *testing.T) {
 	written := block.ByteCount(0)
 	for range 3000 {
 		l := max(g.SCL()+1, lsn(1, 1))
-		put(t, g, write(l, g.SCL(), block.Index(uint64(l)*2654435761%400), 4))
+		must(t, outwaitCleaner(g, write(l, g.SCL(), block.Index(uint64(l)*2654435761%400), 4)))
 		must(t, g.SetFloor(g.SCL()))
 		written += 4 * block.Size
 	}
 	if st := s.Stats(); st.Recycled == 0 || written < 3*12*block.MiB {
 		t.Fatalf("%d files recycled, %v written", st.Recycled, written)
 	}
+	must(t, s.Close()) // the counts change while the cleaner moves blocks
 	checkLedger(t, s)
 }
 
