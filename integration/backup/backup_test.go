@@ -22,6 +22,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/s3"
 	"github.com/sextantdisk/sextant/s3sync/pack"
@@ -87,15 +88,6 @@ func (s *fixture) some(w *writer, n int) {
 			s.Fatal(err)
 		}
 	}
-}
-
-func (s *fixture) run(args ...string) []byte {
-	s.Helper()
-	out, err := s.c.Sextant(s.Context(), args...)
-	if err != nil {
-		s.Fatalf("sextant %q: %v\n%s", args, err, out)
-	}
-	return out
 }
 
 func (s *fixture) until(what string, ok func() bool) {
@@ -442,9 +434,16 @@ func (s *fixture) quiet(long time.Duration) bool {
 	return s.store.requests.Load() == before
 }
 
+// whole reports whether a clone has copied all its data. It runs no command, because a copy can
+// finish in the time that one takes to start.
 func whole(s *fixture, volume string) bool {
 	s.Helper()
-	return !bytes.Contains(s.run("volume", "show", volume), []byte("\norigin "))
+	meta, err := metadata.Dial(strings.Split(s.c.MetadataAddrs(), ","), metadata.Options{})
+	must(s.T, err)
+	defer meta.Close()
+	v, err := meta.Volume(s.Context(), volume)
+	must(s.T, err)
+	return !v.Origin.Needed()
 }
 
 // saves reports whether the gateway is backing up any volume.

@@ -35,7 +35,9 @@ func (s *fixture) snapshotSet(ref string) time.Duration {
 	var result struct {
 		Pause float64 `json:"pause_seconds"`
 	}
-	must(s.T, json.Unmarshal(s.run("snapshot", "create", ref, "--output", "json"), &result))
+	// The command gives up if the machine is too busy to fit any of its attempts into record.MaxPause.
+	tooSlow := []string{"writes had to resume", "the gateway did not answer in time"}
+	must(s.T, json.Unmarshal(s.runPast(tooSlow, "snapshot", "create", ref, "--output", "json"), &result))
 	if result.Pause <= 0 {
 		s.Fatalf("snapshot %s reports no pause", ref)
 	}
@@ -108,7 +110,8 @@ func TestK56CountersAcrossGateways(t *testing.T) {
 	other := newSetFixture(t, "")
 	other.run("volume", "restore", "a,b,detached"+name, "a2,b2,detached2", "--from", s.dir)
 	other.run("backup", "restore-cluster", "--from", s.dir)
-	other.run("volume", "rollback", "a,b,detached"+name, "--from", s.dir)
+	// A gateway may have opened the restored volumes to back them up.
+	other.runPast([]string{"detach its clients first", "would not be writable"}, "volume", "rollback", "a,b,detached"+name, "--from", s.dir)
 	for volume, want := range map[string]uint64{"a": first, "b": second, "detached": 42, "a2": first, "b2": second, "detached2": 42} {
 		if got := other.readCounter(volume); got != want {
 			t.Errorf("the new cluster's volume %s has the counter %d, want %d", volume, got, want)

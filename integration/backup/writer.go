@@ -17,6 +17,8 @@ type change struct {
 	began, ended time.Time
 }
 
+func (c change) apply(image []byte) { copy(image[c.at:], slices.Repeat([]byte{c.fill}, c.n)) }
+
 // writer writes to a volume, one request at a time, and records every change.
 type writer struct {
 	base    []byte // the volume's initial contents
@@ -84,23 +86,27 @@ const cutWithin = 10 * time.Millisecond
 // image must contain every write acknowledged by then and none that began later. Each block of a
 // write in flight may be old or new.
 func (w *writer) verify(image []byte, at time.Time) error {
-	least, most := slices.Clone(w.base), slices.Clone(w.base)
-	for _, c := range w.changes {
-		if c.began.After(at.Add(cutWithin)) {
-			break
-		}
-		fill := slices.Repeat([]byte{c.fill}, c.n)
-		copy(most[c.at:], fill)
-		if !c.ended.After(at) {
-			copy(least[c.at:], fill)
-		}
-	}
 	if len(image) != len(w.base) {
 		return fmt.Errorf("the image has %d bytes, want %d", len(image), len(w.base))
 	}
+	least, later := slices.Clone(w.base), w.changes
+	for ; len(later) > 0 && !later[0].ended.After(at); later = later[1:] {
+		later[0].apply(least)
+	}
+	// Several writes can begin within cutWithin, and the image may end after any of them.
+	most, possible := slices.Clone(least), map[int]bool{}
+	for _, c := range later {
+		if c.began.After(at.Add(cutWithin)) {
+			break
+		}
+		c.apply(most)
+		for i := c.at / block.Size * block.Size; i < c.at+c.n; i += block.Size {
+			possible[i] = possible[i] || slices.Equal(image[i:][:block.Size], most[i:][:block.Size])
+		}
+	}
 	for i := 0; i < len(w.base); i += block.Size {
 		got := image[i:][:block.Size]
-		if !slices.Equal(got, least[i:][:block.Size]) && !slices.Equal(got, most[i:][:block.Size]) {
+		if !slices.Equal(got, least[i:][:block.Size]) && !possible[i] {
 			k := 0
 			for got[k] == least[i+k] {
 				k++

@@ -25,7 +25,7 @@ func TestClusterFromOneFile(t *testing.T) {
 	b.run(plan)
 	b.run(deploy, "healthy: ")
 	b.start("prometheus --config.file hosts/prometheus/prometheus.yml")
-	b.run(admin+"sextant status --json", `"healthy": true`, `"warnings": []`)
+	b.run(admin+"sextant status --wait healthy --timeout 2m --json", `"healthy": true`, `"warnings": []`)
 	b.awaitMetric(`sum(up{job="sextant"})`, 15)
 	b.run("promtool check config hosts/prometheus/prometheus.yml", "1 rule files found")
 	if out := b.run(on(host1, "systemd-analyze verify $(ls /etc/systemd/system/multi-user.target.wants)")); out != "" {

@@ -29,7 +29,7 @@ import (
 
 const (
 	accessKey = "TESTKEY"
-	timeout   = 3 * time.Minute
+	timeout   = 8 * time.Minute // of one script, which may install three machines and then wait for them
 )
 
 // testbed is the operator's workstation, with an S3 server and a network for machines. Its working

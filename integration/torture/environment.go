@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,8 +23,7 @@ const (
 	volumeName = "v"
 	pgSize     = 16 * block.MiB
 	groups     = 64
-	// ioTimeout is the I/O timeout: how long a request waits for a quorum. It is short, so that clients
-	// also see errors.
+	// ioTimeout is the default of Config.IOTimeout. It is short, so that clients also see errors.
 	ioTimeout = 5 * time.Second
 	// logFile and capacity are small, so that logs roll over and get cleaned. A daemon that was
 	// down may then find that its peers no longer have the records that it lacks.
@@ -62,7 +62,7 @@ func NewEnvironment(cfg Config) (*Environment, error) {
 		Segments: nodes,
 		Extra: map[string][]string{
 			"segment": {"--log-file-size", logFile.String(), "--capacity", capacity.String()},
-			"nbd":     {"--force", "--hold", ioTimeout.String()},
+			"nbd":     {"--force", "--hold", cmp.Or(cfg.IOTimeout, ioTimeout).String()},
 		},
 	})
 }

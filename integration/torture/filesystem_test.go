@@ -23,7 +23,7 @@ const fsOps = 400
 // their own consistency checks.
 func TestFileSystems(t *testing.T) {
 	t.Parallel()
-	w := mustEnvironment(t)
+	w := mustEnvironment(t, testTimeout)
 	var disks []*fsDisk
 	for i, d := range []*fsDisk{
 		{kind: "ext4", make: []string{"mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=1"}, check: []string{"e2fsck", "-fn"}},

@@ -38,6 +38,9 @@ type Config struct {
 	Paged bool
 	// Older, if not empty, is the program of an earlier release. One segment daemon of each zone runs it.
 	Older string
+	// IOTimeout is how long a request waits for a quorum. The default is short enough for faults to
+	// cause errors.
+	IOTimeout time.Duration
 	// MinChapters is the number of chapters that run even if For has passed.
 	MinChapters int
 	// Say logs the progress of the run.

@@ -29,10 +29,10 @@ func await(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// mustEnvironment returns a cluster that runs until the test ends.
-func mustEnvironment(t *testing.T) *Environment {
+// mustEnvironment returns a cluster with the given I/O timeout, which runs until the test ends.
+func mustEnvironment(t *testing.T, timeout time.Duration) *Environment {
 	t.Helper()
-	return startEnvironment(t, Config{Seed: 1, Binary: cluster.Build(t), Dir: t.TempDir()})
+	return startEnvironment(t, Config{Seed: 1, Binary: cluster.Build(t), Dir: t.TempDir(), IOTimeout: timeout})
 }
 
 func startEnvironment(t *testing.T, cfg Config) *Environment {
@@ -82,13 +82,19 @@ func moreWrites(t *testing.T, tester *stamp.Tester, n int) {
 // from each one alone (R7, B5, I4).
 func TestZoneAndOneMore(t *testing.T) {
 	t.Parallel()
-	w := mustEnvironment(t)
+	w := mustEnvironment(t, 20*time.Second) // reads must not time out, but the test waits for a write that does
 	tester, err := stamp.New(stamp.Config{URI: w.Cluster.URI(0, volumeName), Writer: 1, Seed: 1, Blocks: 3 * int(pgSize/block.Size)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	stop := working(t, tester)
 	moreWrites(t, tester, 1000)
+	// This connection keeps the volume open between the tester's runs, since opening needs a write quorum.
+	idle, err := stamp.Dial(t.Context(), w.Cluster.URI(0, volumeName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer idle.Abandon()
 	zone := w.Net.Impose(netns.Around("zone-2"), netns.Rule{Cut: true})
 	moreWrites(t, tester, 1000)
 	stop()
@@ -113,6 +119,7 @@ func TestZoneAndOneMore(t *testing.T) {
 	moreWrites(t, tester, 1)
 	t.Logf("writes went on %v after a quorum was back", time.Since(start))
 	moreWrites(t, tester, 1000)
+	idle.Close()
 	zone.Lift()
 	moreWrites(t, tester, 1000)
 	stop()

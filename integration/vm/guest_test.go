@@ -47,17 +47,18 @@ func TestRunReportsAPanic(t *testing.T) {
 func TestRunEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	start := time.Now()
+	var canceled time.Time
 	_, err := Run(ctx, Options{
 		Script: "echo here\nsleep 600\n",
 		OnLine: func(l string) {
 			if l == "here" {
+				canceled = time.Now()
 				cancel()
 			}
 		},
 	})
-	if !errors.Is(err, context.Canceled) || time.Since(start) > time.Minute {
-		t.Errorf("error %v after %v", err, time.Since(start))
+	if !errors.Is(err, context.Canceled) || time.Since(canceled) > time.Minute {
+		t.Errorf("error %v after %v", err, time.Since(canceled))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	csipb "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/sextantdisk/sextant/attach/greet"
 	"github.com/sextantdisk/sextant/client"
@@ -32,14 +33,17 @@ func startCluster(t *testing.T, devices *loopDevices) csipb.ControllerServer {
 	cluster := clustertest.Start(t, clustertest.Options{})
 	gateway := greet.Address("unix:" + cluster.Socket)
 	devices.admit = func(volume string) error {
-		conn, _, err := greet.Go(t.Context(), gateway, greet.Name{Volume: volume, Client: nodeID, Attachment: greet.NewAttachment, NoHold: true}.String())
-		if err != nil {
-			return err
-		}
-		return conn.Close()
+		return untilGreeted(func() error {
+			conn, _, err := greet.Go(t.Context(), gateway, greet.Name{Volume: volume, Client: nodeID, Attachment: greet.NewAttachment, NoHold: true}.String())
+			if err != nil {
+				return err
+			}
+			return conn.Close()
+		})
 	}
 	devices.size = func(volume string) (block.ByteCount, error) {
-		e, err := greet.Ask(t.Context(), gateway, volume)
+		var e greet.Export
+		err := untilGreeted(func() (err error) { e, err = greet.Ask(t.Context(), gateway, volume); return err })
 		return e.Size, err
 	}
 	c, err := client.Dial(client.Config{Metadata: cluster.Metadata, Logger: discard})
@@ -49,7 +53,28 @@ func startCluster(t *testing.T, devices *loopDevices) csipb.ControllerServer {
 		s.Close()
 		c.Close()
 	})
-	return s
+	return provisioner{s}
+}
+
+// provisioner repeats the deletion of a volume that its gateway has yet to close, as Kubernetes does
+// and csi-sanity does not.
+type provisioner struct{ *controller.Server }
+
+func (p provisioner) DeleteVolume(ctx context.Context, r *csipb.DeleteVolumeRequest) (reply *csipb.DeleteVolumeResponse, err error) {
+	testutil.Soon(testutil.Patience(), func() bool {
+		reply, err = p.Server.DeleteVolume(ctx, r)
+		return status.Code(err) != codes.FailedPrecondition
+	})
+	return reply, err
+}
+
+// untilGreeted repeats a connection attempt while the gateway is too slow to greet it.
+func untilGreeted(connect func() error) (err error) {
+	testutil.Soon(testutil.Patience(), func() bool {
+		err = connect()
+		return !errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, context.DeadlineExceeded)
+	})
+	return err
 }
 
 // xfsClass sets the file system type, as a StorageClass does and csi-sanity cannot. Growing ext4
