@@ -204,15 +204,15 @@ func TestInterruptedRestoreSaysWhatItLeft(t *testing.T) {
 	})
 }
 
-// lapsedLease is a cluster in which the volume's lease has lapsed at the first request only.
+// lapsedLease is a cluster in which the volume's lease has lapsed at the first requests.
 type lapsedLease struct {
 	*metadata.Client
-	asked int
-	point pack.Moment
+	lapses int
+	point  pack.Moment
 }
 
 func (m *lapsedLease) TakeMoment(context.Context, block.VolumeID) (metadata.Snapshot, error) {
-	if m.asked++; m.asked == 1 {
+	if m.lapses--; m.lapses >= 0 {
 		return metadata.Snapshot{}, block.Errorf(block.Closed, "no gateway has the volume")
 	}
 	return metadata.Snapshot{Moment: m.point.Number, Time: m.point.Time}, nil
@@ -221,11 +221,25 @@ func (m *lapsedLease) TakeMoment(context.Context, block.VolumeID) (metadata.Snap
 func TestK20SnapshotSurvivesALapsedLease(t *testing.T) {
 	withCluster(t, func(t *testing.T, f *fixture) {
 		_, _, last := f.create("v")
-		f.Meta = &lapsedLease{Client: f.meta, point: last}
+		f.Meta = &lapsedLease{Client: f.meta, lapses: 1, point: last}
 		f.WhileOpen = func(context.Context, metadata.Volume, func() error) error { return block.Errorf(block.Held, "in use") }
 		if n, err := f.CreateSnapshot(f.ctx, restore.Ref{Volume: "v"}, "s"); err != nil || !n.Time.Equal(last.Time) {
 			t.Errorf("%+v, %v", n, err)
 		}
+	})
+}
+
+func TestK20SnapshotSurvivesALapseOfTheCommandsLease(t *testing.T) {
+	withCluster(t, func(t *testing.T, f *fixture) {
+		_, _, last := f.create("v")
+		f.WhileOpen = func(_ context.Context, _ metadata.Volume, take func() error) error { return take() }
+		f.Meta = &lapsedLease{Client: f.meta, lapses: 20, point: last}
+		if n, err := f.CreateSnapshot(f.ctx, restore.Ref{Volume: "v"}, "s"); err != nil || !n.Time.Equal(last.Time) {
+			t.Errorf("%+v, %v", n, err)
+		}
+		f.Meta = &lapsedLease{Client: f.meta, lapses: 1 << 20}
+		_, err := f.CreateSnapshot(f.ctx, restore.Ref{Volume: "v"}, "never")
+		wantError(t, err, block.Closed, "no gateway")
 	})
 }
 

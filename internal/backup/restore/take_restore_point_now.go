@@ -17,6 +17,9 @@ import (
 // opened, or to learn of a new store.
 const backupStartTimeout = 12 * time.Second
 
+// renewalTimeout is how long a command waits, in total, for renewals of its own lapsed lease.
+const renewalTimeout = 10 * time.Second
+
 // maxOpenAttempts bounds the retries when a volume looks detached, but a gateway opens it or renews
 // a lapsed lease before the command can open it.
 const maxOpenAttempts = 3
@@ -130,11 +133,22 @@ func (c *Client) takePoint(ctx context.Context, v metadata.Volume) (n metadata.S
 		if !errors.Is(err, block.Closed) {
 			break
 		}
-		if err = c.WhileOpen(ctx, v, func() error { return c.retryUntilStarted(ctx, take) }); !errors.Is(err, block.Held) {
+		if err = c.WhileOpen(ctx, v, func() error { return c.retryUntilRenewed(ctx, take) }); !errors.Is(err, block.Held) {
 			break
 		}
 	}
 	return n, err
+}
+
+// retryUntilRenewed is like retryUntilStarted, for a volume that the command has open. The leader
+// reports that volume as closed while the command's lease has lapsed, as after a stall of either.
+func (c *Client) retryUntilRenewed(ctx context.Context, request func() error) error {
+	for waited := time.Duration(0); ; waited += pollInterval {
+		err := c.retryUntilStarted(ctx, request)
+		if !errors.Is(err, block.Closed) || waited >= renewalTimeout || !clock.Sleep(ctx, c.Clock, pollInterval) {
+			return err
+		}
+	}
 }
 
 // retryUntilStarted retries request while the gateway refuses it because its backup is still
