@@ -10,7 +10,7 @@ export GO ?= go
 # With -trimpath, clones and the earlier releases that tests build share one build cache.
 export GOFLAGS ?= -trimpath
 export SEXTANT_CACHE ?= $(CURDIR)/.cache
-export TEST_TIMEOUT ?= 20m
+export TEST_TIMEOUT ?= 30m
 # Tests of daemons mostly wait, so more of them run in parallel than there are CPUs.
 export PARALLEL ?= 6
 

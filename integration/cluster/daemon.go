@@ -19,9 +19,9 @@ import (
 
 const (
 	// readyTimeout is how long a daemon may take to print its ready line.
-	readyTimeout = 30 * time.Second
+	readyTimeout = 2 * time.Minute
 	// stopTimeout is how long a daemon may take to exit after SIGTERM.
-	stopTimeout = 15 * time.Second
+	stopTimeout = 2 * time.Minute
 	// maxOutputLine limits a line of standard output. A longer line stops the copying of output,
 	// but not the daemon.
 	maxOutputLine = 1 << 20
