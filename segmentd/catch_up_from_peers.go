@@ -78,26 +78,56 @@ func (f *pullProgress) report(now time.Time) (r PullReport) {
 	return r
 }
 
-// pull starts fetching a segment's missing records up to upTo from its peers, unless a fetch is
-// under way. If a gateway asked for the fetch, donor is a peer that has those records, and notify
-// reports progress to the gateway. Otherwise both are nil.
+// pull starts fetching a segment's missing records up to upTo for a gateway, unless a fetch is under
+// way. donor is a peer that has those records, and notify reports progress to the gateway.
 func (x *peerTraffic) pull(h *replica, upTo block.LSN, donor *wireclient.Peer, notify func()) {
 	if !h.catchingUp.CompareAndSwap(false, true) {
 		return
 	}
 	crossings := x.s.disk.fullness.crossings.Load()
 	x.s.tasks.Go(func() {
-		select {
-		case x.pullSlots <- struct{}{}:
+		if x.acquire(x.pullSlots) {
 			x.runPull(h, upTo, donor, notify, crossings)
 			<-x.pullSlots
-		case <-x.s.ctx.Done():
 		}
 		h.catchingUp.Store(false)
-		if notify != nil {
-			notify()
+		notify()
+	})
+}
+
+// queuePull is like pull, but for gossip, and yields to gateways' pulls. It sets h.catchingUp only once
+// it has a slot, because a gateway sends no CATCHUP to a segment that reports that it is catching up.
+func (x *peerTraffic) queuePull(h *replica, upTo block.LSN) {
+	if h.catchingUp.Load() || h.queuedUpTo.Swap(uint64(upTo)) != 0 {
+		return
+	}
+	crossings := x.s.disk.fullness.crossings.Load()
+	x.s.tasks.Go(func() {
+		if !x.acquire(x.gossipTurn) {
+			return
+		}
+		ok := x.acquire(x.pullSlots)
+		<-x.gossipTurn
+		if !ok {
+			return
+		}
+		defer func() { <-x.pullSlots }()
+		free := h.catchingUp.CompareAndSwap(false, true)
+		if target := block.LSN(h.queuedUpTo.Swap(0)); free {
+			x.runPull(h, target, nil, nil, crossings)
+			h.catchingUp.Store(false)
 		}
 	})
+}
+
+// acquire adds a token to the semaphore sem. It returns false if the server stops first.
+func (x *peerTraffic) acquire(sem chan<- struct{}) bool {
+	select {
+	case sem <- struct{}{}:
+		return true
+	case <-x.s.ctx.Done():
+		return false
+	}
 }
 
 func (x *peerTraffic) runPull(h *replica, upTo block.LSN, donor *wireclient.Peer, notify func(), crossings uint32) {

@@ -132,9 +132,6 @@ func (src *source) send(e pull.Effect) (err error) {
 	case pull.AskMarks:
 		return l.Send((&wire.Leaves{Identity: l.Ident, After: e.After, Block: e.Block}).Append(nil, 1))
 	case pull.AskLeaf:
-		if err := rate.wait(src.p.ctx, leafTraffic, wire.LeafBytes, src.p.s.peerTraffic.passBytes()); err != nil {
-			return err
-		}
 		var b []byte
 		for at := block.Count(0); at < wire.LeafBlocks; at += leafPart {
 			b = l.AppendTake(b, e.Block+block.Index(at), leafPart, onDamage(e))
@@ -264,6 +261,9 @@ func (src *source) receiveLeaf(e pull.Effect) error {
 	for at := block.Count(0); at < wire.LeafBlocks; at += leafPart {
 		runs, buf, err := receiveLeafPart(src.link, e.Block+block.Index(at))
 		sv.bufs = append(sv.bufs, buf)
+		if err == nil { // only the reply shows how much of the part is data
+			err = p.s.peerTraffic.inbound.wait(p.ctx, leafTraffic, takeCost(leafPart, bufferSize(buf)), p.s.peerTraffic.passBytes())
+		}
 		p.s.peerTraffic.fromPeers.Add(uint64(bufferSize(buf)))
 		switch {
 		case block.KindOf(err) == block.Corrupt && buf == nil && src.link.SendsLostRuns() && p.s.disk.store.StoresLostRuns():

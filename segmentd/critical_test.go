@@ -87,8 +87,8 @@ func TestH47CriticalDiskCatchesUpOnlyOnRequest(t *testing.T) {
 	for range 2 {
 		g.compare(positionQuery{h: h}, &wire.Stand{Here: true, Epoch: 1, SCL: lsn(1, 2)})
 	}
-	if !h.lagging.Load() || h.catchingUp.Load() {
-		t.Fatalf("after gossip, lagging: %v, catching up: %v", h.lagging.Load(), h.catchingUp.Load())
+	if !h.lagging.Load() || h.awaitsPull() {
+		t.Fatalf("after gossip, lagging: %v, catching up: %v", h.lagging.Load(), h.awaitsPull())
 	}
 	<-d.Server.peerTraffic.pullSlots
 

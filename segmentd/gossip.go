@@ -91,7 +91,7 @@ func (g *gossiper) runRound() {
 	}
 	g.refreshPeers(g.dueLookups(all), lookups)
 	for _, h := range all {
-		if h.catchingUp.Load() {
+		if h.awaitsPull() {
 			continue
 		}
 		for _, peer := range g.peers(h) {
@@ -227,7 +227,7 @@ func (g *gossiper) compare(q positionQuery, stand *wire.Stand) {
 		g.s.log.Warn("cannot advance a segment's oldest readable LSN to match its peer's", "segment", q.h.log.ID(), "peer", q.peer.Node, "floor", v.Floor, "err", err)
 	}
 	if v.UpTo != 0 && !g.s.disk.fullness.critical.Load() { // only a gateway may spend the margin (H47)
-		g.s.peerTraffic.pull(q.h, v.UpTo, nil, nil)
+		g.s.peerTraffic.queuePull(q.h, v.UpTo)
 	}
 }
 
@@ -271,7 +271,7 @@ func (g *gossiper) dueLookups(all []*replica) []peerLookup {
 			a = &peerCache{}
 			g.caches[ref.Segment] = a
 		}
-		if !h.catchingUp.Load() && (a.fetchedAt.IsZero() || a.stale || now.Sub(a.fetchedAt) >= peerCacheTTL) {
+		if !h.awaitsPull() && (a.fetchedAt.IsZero() || a.stale || now.Sub(a.fetchedAt) >= peerCacheTTL) {
 			list = append(list, peerLookup{h, ref, a})
 		}
 	}

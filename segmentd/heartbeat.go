@@ -221,7 +221,7 @@ func (s *Server) Report() Report {
 			state = "damaged"
 		case st.Hydrating:
 			state = "hydrating"
-		case h.catchingUp.Load() || h.lagging.Load():
+		case h.awaitsPull() || h.lagging.Load():
 			state = "catching-up"
 		case bad > 0:
 			state = "bad-blocks"

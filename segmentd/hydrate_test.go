@@ -210,7 +210,7 @@ func TestR22HydrationResumesAfterARestart(t *testing.T) {
 	release := donor.faults.Add(faultfs.Rule{Ops: faultfs.Read, Skip: 8, Stall: gate})
 	c.reg.set(func() { c.reg.peers = peersOf(donor) })
 	h, _ := c.Server.segments.find(c.id)
-	c.Server.peerTraffic.pull(h, top, nil, nil) // like gossip: without a named donor, no records come first
+	c.Server.peerTraffic.queuePull(h, top) // like gossip: without a named donor, no records come first
 	eventually(t, "some leaves", func() bool { return c.Counters().HydratedBytes.Load() > 0 })
 	came := c.Counters().HydratedBytes.Load()
 	disk := c.disk.CrashClone(rand.New(rand.NewPCG(1, 1)), 0)

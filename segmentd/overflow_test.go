@@ -10,6 +10,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/vfs/faultfs"
 	"github.com/sextantdisk/sextant/internal/vfs/memfs"
+	"github.com/sextantdisk/sextant/wire"
 )
 
 // These tests overflow the daemon's capped lists, and the files that store them.
@@ -85,5 +86,52 @@ func TestD2FullListKeepsTheAdmittedStart(t *testing.T) {
 	id.beginStart()
 	if len(id.Former) != maxFormerStarts || id.Former[0] != all[0] || id.Former[maxFormerStarts-1] != all[len(all)-1] {
 		t.Errorf("the list is %x", id.Former)
+	}
+}
+
+func TestR20GatewayOvertakesQueuedPulls(t *testing.T) {
+	t.Parallel()
+	donor, c := copyOn(t, memfs.New(0), 10), copyOn(t, memfs.New(0), 4)
+	donor.write(1, 20)
+	top, x := lsn(1, 20), &c.Server.peerTraffic
+	h, _ := c.Server.segments.find(c.id)
+	x.gossipTurn <- struct{}{} // another segment's pull is ahead in the queue
+	x.queuePull(h, top)
+	c.send((&wire.Ping{Identity: c.ident()}).Append(nil, 1))
+	if a := c.ack(); a.CatchingUp || !h.awaitsPull() {
+		t.Fatalf("while queued, the gateway sees %+v, and awaitsPull is %v", a, h.awaitsPull())
+	}
+	if a := c.pulledFrom(top, donor); a.SCL != top || h.awaitsPull() {
+		t.Fatalf("SCL %v, awaitsPull %v", a.SCL, h.awaitsPull())
+	}
+	<-x.gossipTurn
+	eventually(t, "the obsolete pull ends", func() bool { return h.queuedUpTo.Load() == 0 && len(x.pullSlots) == 0 })
+	sameDigests(t, top, c, donor)
+}
+
+func TestR20PullsBeyondTheLimitWait(t *testing.T) {
+	t.Parallel()
+	donor, d := copyOn(t, memfs.New(0), 100), copyOn(t, memfs.New(0), 99).daemon
+	donor.write(1, 20)
+	top, x := lsn(1, 20), &d.Server.peerTraffic
+	d.reg.set(func() { d.reg.peers, d.reg.noGossip = peersOf(donor), true })
+	for range maxCatchUps {
+		x.pullSlots <- struct{}{}
+	}
+	var waiting []*replica
+	for i := range byte(maxCatchUps + 2) {
+		h, _ := d.Server.segments.find(joined(t, d, 20+i).id)
+		x.queuePull(h, top)
+		if i%2 == 0 {
+			x.pull(h, top, &peersOf(donor)[0], func() {})
+		}
+		waiting = append(waiting, h)
+	}
+	if slices.ContainsFunc(waiting, func(h *replica) bool { return h.log.SCL() != 0 || !h.awaitsPull() }) {
+		t.Fatal("a pull has run without a slot, or was dropped")
+	}
+	<-x.pullSlots
+	for _, h := range waiting {
+		eventually(t, "the segment catches up", func() bool { return h.log.SCL() == top })
 	}
 }

@@ -39,6 +39,9 @@ const (
 	// a peer sends in one reply.
 	burstDivisor = 8
 	minBurst     = block.ByteCount(leafPart) * block.Size
+	// A TAKE costs at least 1/sparseDivisor of the range that it covers. At 16 MiB/s, that limits a
+	// rebuild of nearly empty leaves to 1,024 requests a second.
+	sparseDivisor = 16
 	// loadEvery is the sampling interval of the load. loadHalfLife is the half-life of the load
 	// estimate when gateways pause. An estimate below negligibleLoad counts as zero.
 	loadEvery      = 100 * time.Millisecond
@@ -67,6 +70,11 @@ func rateFor(t traffic, load, minRate, maxRate block.ByteCount) block.ByteCount 
 		rate = max(rate, load*catchUpPercent/100)
 	}
 	return rate
+}
+
+// takeCost returns the tokens for a TAKE of n blocks whose reply has the given payload.
+func takeCost(n block.Count, payload block.ByteCount) block.ByteCount {
+	return max(payload, block.ByteCount(n)*block.Size/sparseDivisor)
 }
 
 // estimateLoad returns the new load estimate, given the previous one and the bytes served in the last
@@ -157,9 +165,12 @@ func (t *throttle) sampleLoadLocked(now time.Time) {
 type peerTraffic struct {
 	s         *Server
 	pullSlots chan struct{} // semaphore with one token per running pull
-	inbound   throttle
-	outbound  throttle
-	fromPeers atomic.Uint64 // bytes from peers that were enqueued in the log
+	// gossipTurn is held by the only pull without a gateway that may wait for a slot. A gateway's pull
+	// thus waits behind at most one of them, and they still cannot starve.
+	gossipTurn chan struct{}
+	inbound    throttle
+	outbound   throttle
+	fromPeers  atomic.Uint64 // bytes from peers that were enqueued in the log
 	// passLeaves is the sum of pullProgress.total over the running pulls.
 	passLeaves atomic.Int64
 }
@@ -176,7 +187,7 @@ func (x *peerTraffic) passBytes() block.ByteCount {
 }
 
 func (x *peerTraffic) init(s *Server) {
-	x.s, x.pullSlots = s, make(chan struct{}, maxCatchUps)
+	x.s, x.pullSlots, x.gossipTurn = s, make(chan struct{}, maxCatchUps), make(chan struct{}, 1)
 	x.inbound.clock, x.inbound.served = s.clock, x.served
 	x.outbound.clock, x.outbound.served = s.clock, x.served
 }

@@ -240,3 +240,30 @@ func TestR22PeerTrafficIsNotLoad(t *testing.T) {
 			n.HydratedBytes.Load(), n.CaughtUpBytes.Load(), f.n.Load(), load.Load()-uint64(before))
 	}
 }
+
+// TestR22SparseLeavesCostWhatIsSent checks both ends of a hydration. Their clocks stand still, so
+// the buckets show what was charged.
+func TestR22SparseLeavesCostWhatIsSent(t *testing.T) {
+	t.Parallel()
+	const leaves, rate = 8, idleRate
+	donor, c := joined(t, daemonOn(t, memfs.New(0)), 10), joined(t, daemonOn(t, memfs.New(0)), 4)
+	donor.write(1, 20)
+	throttles := map[string]*throttle{"sender": &donor.Server.peerTraffic.outbound, "receiver": &c.Server.peerTraffic.inbound}
+	for _, th := range throttles {
+		th.least.Store(uint64(rate))
+	}
+	c.reg.set(func() { c.reg.peers, c.reg.noGossip = peersOf(donor), true })
+	h, _ := c.Server.segments.find(c.id)
+	c.Server.peerTraffic.queuePull(h, lsn(1, 20))
+	eventually(t, "the pull ends", func() bool { return !h.awaitsPull() })
+	sameDigests(t, lsn(1, 20), c, donor)
+	sent, least := block.ByteCount(c.Counters().HydratedBytes.Load()), leaves*takeCost(wire.LeafBlocks, 0)
+	for name, th := range throttles {
+		th.mu.Lock()
+		cost := rate/burstDivisor - block.ByteCount(th.mu.tokens[leafTraffic])
+		th.mu.Unlock()
+		if cost <= least || cost > least+sent {
+			t.Errorf("the %s was charged %v for %v in %d leaves", name, cost, sent, leaves)
+		}
+	}
+}

@@ -26,6 +26,8 @@ type replica struct {
 	// transfer has begun.
 	catchingUp atomic.Bool
 	progress   atomic.Pointer[pullProgress]
+	// queuedUpTo is the target LSN of the pull that gossip has queued, or 0 if there is none.
+	queuedUpTo atomic.Uint64
 	// compared is set once the segment is known to have caught up with its peers after a restart. A
 	// new segment starts with it set. lagging is set while the periodic comparison with peers (gossip)
 	// finds that one has been ahead for some time.
@@ -38,6 +40,12 @@ func newReplica(log *logstore.Segment, on *disk, core *segment.Core) *replica {
 	h := &replica{log: log, disk: on}
 	h.mu.core = core
 	return h
+}
+
+// awaitsPull reports whether the segment is catching up, or still needs the pull that gossip has queued.
+func (h *replica) awaitsPull() bool {
+	queued := block.LSN(h.queuedUpTo.Load()) // read first: catchingUp is set before this is cleared
+	return h.catchingUp.Load() || queued != 0 && h.log.SCL() < queued
 }
 
 // enqueueLocked enqueues ops in the log. The caller must have held h.mu since it checked their

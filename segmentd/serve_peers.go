@@ -48,11 +48,12 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 		return nil
 	}
 	c.w.Flush() // do not delay earlier replies
-	if err := c.s.peerTraffic.outbound.wait(c.s.ctx, leafTraffic, block.ByteCount(m.Count)*block.Size, rep.log.Extent()); err != nil {
+	rate, paid := &c.s.peerTraffic.outbound, takeCost(m.Count, 0)
+	if err := rate.wait(c.s.ctx, leafTraffic, paid, rep.log.Extent()); err != nil {
 		return err
 	}
 	buf := slab.Get(int(m.Count) * block.Size)
-	res := logstore.ReadResult{Buf: buf.Bytes(), Gentle: c.s.peerTraffic.outbound.loaded()}
+	res := logstore.ReadResult{Buf: buf.Bytes(), Gentle: rate.loaded()}
 	cut, maxLSN, err := rep.log.ReadSettled(m.Block, m.Count, &res)
 	if block.KindOf(err) == block.Corrupt && m.Damaged != wire.RefuseDamaged {
 		cut, maxLSN, err = c.s.salvager.read(rep, &m, &res)
@@ -70,6 +71,10 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 		out.Runs = append(out.Runs, wire.Run{Count: r.Count, Kind: runKinds[r.Kind]})
 	}
 	data := res.Data()
+	if err := rate.wait(c.s.ctx, leafTraffic, takeCost(m.Count, block.ByteCount(len(data)))-paid, rep.log.Extent()); err != nil {
+		buf.Release()
+		return err
+	}
 	if len(data) == 0 {
 		buf.Release()
 		buf = nil
