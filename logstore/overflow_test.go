@@ -1,10 +1,12 @@
 package logstore
 
 import (
+	"encoding/binary"
 	"slices"
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/invariant"
 	"github.com/sextantdisk/sextant/logstore/format"
 	"github.com/sextantdisk/sextant/logstore/hydration"
 	"github.com/sextantdisk/sextant/logstore/reclaim"
@@ -170,4 +172,46 @@ func TestE4ReadNeedsMoreHeadersThanItRequests(t *testing.T) {
 			t.Fatalf("block %d has the wrong nonce or tag", i)
 		}
 	}
+}
+
+func TestSegmentBeyondTheLimitIsRefused(t *testing.T) {
+	s := open(t, newDisk(), small())
+	making := make(map[block.SegmentID]bool, MaxSegments)
+	id := block.SegmentID{8: 0xff}
+	for i := range uint32(MaxSegments - 1) {
+		binary.LittleEndian.PutUint32(id[:], i)
+		making[id] = true
+	}
+	s.mu.Lock()
+	s.mu.making = making
+	s.mu.Unlock()
+	chainOf(t, create(t, s, 1), 1)
+	_, err := s.reserveSegment(segID(2))
+	wantKind(t, err, block.NoSpace)
+	must(t, s.DropSegment(segID(1)))
+	chainOf(t, create(t, s, 2), 1)
+}
+
+// The limit is an assertion. A release build must accept the write and keep its count right.
+func TestQueueBeyondTheLimitIsOnlyAsserted(t *testing.T) {
+	s := open(t, newDisk(), small())
+	g := create(t, s, 1)
+	chainOf(t, g, 3)
+	swap := func(n block.ByteCount) block.ByteCount {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		n, s.mu.queued = s.mu.queued, n
+		return n
+	}
+	if n := swap(maxQueued); n != 0 {
+		t.Fatalf("an empty queue counts %v", n)
+	}
+	defer func() {
+		p := recover()
+		if n := swap(0); (p != nil) != invariant.Enabled || p == nil && n != maxQueued {
+			t.Errorf("panic %v, with %v queued", p, n)
+		}
+	}()
+	put(t, g, write(lsn(1, 4), lsn(1, 3), 4, 1))
+	holdsChain(t, g, 4)
 }
