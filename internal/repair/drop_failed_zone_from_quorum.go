@@ -41,14 +41,61 @@ func (r *round) reviewZones() {
 		return
 	}
 	r.restoreZones()
-	if r.rules.ReduceAfter == 0 {
-		return
-	}
 	for _, zone := range zonesOf(r.nodes) {
-		if due := r.stayedUnusable(zone, r.rules.ReduceAfter); due || r.stayedUnusable(zone, blockedReduceAfter) {
+		if ok, due := r.droppable(zone); ok {
 			r.dropZone(zone, due)
 		}
 	}
+}
+
+// droppable reports whether groups whose writes wait may drop a zone, and whether that is due for
+// the other groups too.
+func (r *round) droppable(zone block.Zone) (ok, due bool) {
+	if r.rules.RepairPaused || r.rules.ReduceAfter == 0 {
+		return false, false
+	}
+	due = r.stayedUnusable(zone, r.rules.ReduceAfter)
+	return due || r.stayedUnusable(zone, blockedReduceAfter), due
+}
+
+// couldTakeBack reports whether a group could add the dropped copies back when their zone returns.
+// They rejoin only together, and until then no other copy can be rebuilt. So one that is full or
+// lost would keep the rest out. If all are lost, the zone's return is not worth waiting for.
+func (r *round) couldTakeBack(pg *metadata.PGConfig, dropped copySet) bool {
+	var lost copySet
+	for i, s := range pg.Segments {
+		switch n := r.byID[s.Node]; {
+		case !dropped.has(i):
+		case n == nil || n.GivenUp || n.Health.Failed != "":
+			lost |= 1 << i
+		case isFull(n):
+			return false
+		}
+	}
+	return lost == 0 || lost == dropped
+}
+
+// wouldDropZone reports whether a group whose writes wait would resume them by dropping a zone, if
+// it had only the given quorum set.
+func (r *round) wouldDropZone(v *Volume, pg *metadata.PGConfig, o *groupHealth, set copySet) bool {
+	if !v.Told || v.Keeper {
+		return false
+	}
+	zones := make(map[block.Zone]copySet)
+	for i, s := range pg.Segments {
+		if set.has(i) {
+			zones[s.Zone] |= 1 << i
+		}
+	}
+	for zone, copies := range zones {
+		if copies&o.complete != 0 || !o.canWrite(set&^copies) {
+			continue
+		}
+		if ok, due := r.droppable(zone); due || ok && r.couldTakeBack(pg, copies) {
+			return true
+		}
+	}
+	return false
 }
 
 func zonesOf(nodes []metadata.Node) []block.Zone {
@@ -78,7 +125,8 @@ func (r *round) stayedUnusable(zone block.Zone, period time.Duration) bool {
 }
 
 // dropZone orders groups in use to drop a zone, if their other copies can accept writes on their
-// own. Until that is due, it orders only the groups that have no write quorum with the zone.
+// own. Until that is due, it orders only the groups that have no write quorum with the zone, and
+// could take it back.
 func (r *round) dropZone(zone block.Zone, due bool) {
 	marks := r.committed.Mark(func(id block.NodeID) bool { return r.byID[id] != nil && r.byID[id].Zone == zone }, nil)
 	for i := range r.volumes {
@@ -98,7 +146,8 @@ func (r *round) dropZone(zone block.Zone, due bool) {
 				continue // the gateway lacks only the zone's copies
 			}
 			pg, ok := r.changeable(v, a.PG)
-			if o := r.groupHealth(v, &pg); ok && o.reported && o.canWrite(allOf(&pg)&^copySet(a.Marked)) && (due || !o.canWrite(allOf(&pg))) {
+			o, all, dropped := r.groupHealth(v, &pg), allOf(&pg), copySet(a.Marked)
+			if ok && o.reported && o.canWrite(all&^dropped) && (due || !o.canWrite(all) && r.couldTakeBack(&pg, dropped)) {
 				r.plan.Reduce = append(r.plan.Reduce, Reduce{v.Volume, pg, zone})
 				r.changing[v.ID]++
 			}

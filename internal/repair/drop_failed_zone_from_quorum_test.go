@@ -154,6 +154,72 @@ func TestL10BlockedGroupsDropTheZoneEarly(t *testing.T) {
 	}
 }
 
+// TestL10NoEarlyDropWithoutAWayBack checks that a short outage of a zone does not leave a group
+// reduced, in which state it could not rebuild its lost copy.
+func TestL10NoEarlyDropWithoutAWayBack(t *testing.T) {
+	for what, day := range map[string]struct {
+		change func(c *cluster)
+		drops  bool
+	}{
+		"c1 is full":            {change: func(c *cluster) { c.full = zoneC[:1] }},
+		"c1 has failed":         {change: func(c *cluster) { c.failed["c1"] = true }},
+		"c1 was declared lost":  {change: func(c *cluster) { c.ok(declaredLost(false, zoneC[:1])) }},
+		"c1 and c2 have failed": {change: func(c *cluster) { c.failed["c1"], c.failed["c2"] = true, true }, drops: true},
+	} {
+		c := newCluster(t, 2)
+		c.rules.ReduceAfter = time.Hour
+		c.fill(1, 2)
+		c.register("b3", "mb3")
+		c.fail("b1", "c1", "c2")
+		day.change(c)
+		if c.pass(time.Minute, nil); (c.reduced() == 1) != day.drops {
+			t.Fatalf("%s, and %+v", what, c.group(0))
+		}
+		if len(c.full) == 0 {
+			continue
+		}
+		c.revive(zoneC...)
+		if c.pass(20*time.Minute, func(repair.Plan) { c.finish() }); c.on("b3") != 1 {
+			t.Errorf("%s, and b1's copy is not rebuilt: %+v", what, c.group(0))
+		}
+	}
+}
+
+// TestL10ChangeYieldsToAZoneDrop checks that a change is canceled if that lets a group without a write
+// quorum drop a zone, unless the change itself would restore the quorum.
+func TestL10ChangeYieldsToAZoneDrop(t *testing.T) {
+	for what, day := range map[string]struct {
+		leaving block.NodeID
+		change  func(c *cluster)
+		drops   bool
+	}{
+		"a complete copy moves":     {"b2", func(*cluster) {}, true},
+		"the lost copy is rebuilt":  {"b1", func(*cluster) {}, false},
+		"its target is full":        {"b1", func(c *cluster) { c.full = []block.NodeID{"b3"} }, true},
+		"the setting is off":        {"b2", func(c *cluster) { c.rules.ReduceAfter = 0 }, false},
+		"repair is paused":          {"b2", func(c *cluster) { c.rules.RepairPaused = true }, false},
+		"the zone has a full disk":  {"b2", func(c *cluster) { c.full = zoneC[:1] }, false},
+		"only two copies would act": {"b2", func(c *cluster) { c.fail("a1") }, false},
+	} {
+		c := newCluster(t, 2)
+		c.rules.ReduceAfter = time.Hour
+		c.fill(1, 2)
+		c.register("b3", "mb3")
+		pg := c.group(0)
+		at := slices.IndexFunc(pg.Segments, func(s metadata.Segment) bool { return s.Node == day.leaving })
+		c.change(pg, pg.Segments[at].ID, "b3", true, day.leaving == "b2")
+		c.pulls = map[block.NodeID]block.ByteCount{"b3": block.GiB}
+		c.fail("b1", "c1", "c2")
+		day.change(c)
+		if c.pass(30*time.Second, nil); c.on("b3") != 1 {
+			t.Errorf("%s, and the change is canceled before the zone may be dropped", what)
+		}
+		if c.pass(10*time.Second, nil); c.group(0).Reducing() != day.drops || (c.on("b3") == 0) != day.drops {
+			t.Errorf("%s, and %+v", what, c.group(0))
+		}
+	}
+}
+
 // TestH28GoneAgain covers a zone that fails again while it is being taken back. It is dropped as
 // before, until it returns.
 func TestH28GoneAgain(t *testing.T) {
