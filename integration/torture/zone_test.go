@@ -83,6 +83,9 @@ func moreWrites(t *testing.T, tester *stamp.Tester, n int) {
 func TestZoneAndOneMore(t *testing.T) {
 	t.Parallel()
 	w := mustEnvironment(t, 20*time.Second) // reads must not time out, but the test waits for a write that does
+	if _, err := w.Cluster.Sextant(t.Context(), "cluster", "set", "zone-reduce-after=off"); err != nil {
+		t.Fatal(err)
+	}
 	tester, err := stamp.New(stamp.Config{URI: w.Cluster.URI(0, volumeName), Writer: 1, Seed: 1, Blocks: 3 * int(pgSize/block.Size)})
 	if err != nil {
 		t.Fatal(err)
