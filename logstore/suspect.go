@@ -18,6 +18,10 @@ import (
 type suspectSet struct {
 	mu    sync.Mutex
 	files map[format.FileSeq]suspect
+	// sorted is the last result of Suspects. It is valid while table is the store's file table, and
+	// table is reset when a file enters or leaves the set.
+	sorted []uint32
+	table  *fileTable
 }
 
 type suspect struct {
@@ -32,17 +36,11 @@ func (x *suspectSet) add(f format.FileSeq) {
 	if x.files == nil {
 		x.files = make(map[format.FileSeq]suspect)
 	}
-	x.files[f] = suspect{scanned: x.files[f].scanned}
-}
-
-// suspectFiles returns the suspect files in ascending order, and forgets those that were freed.
-func (s *Store) suspectFiles() []format.FileSeq {
-	x := &s.suspects
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	t := s.files.Load()
-	maps.DeleteFunc(x.files, func(f format.FileSeq, _ suspect) bool { return t.find(f) == nil })
-	return slices.Sorted(maps.Keys(x.files))
+	v, ok := x.files[f]
+	if !ok {
+		x.table = nil
+	}
+	x.files[f] = suspect{scanned: v.scanned}
 }
 
 // step is called before each step of a rescan of f. It reports whether f was rescanned before.
@@ -62,18 +60,28 @@ func (x *suspectSet) end(f format.FileSeq) {
 	defer x.mu.Unlock()
 	if v, ok := x.files[f]; v.clean || mutant.On(mutant.RescanClearsDamage) {
 		delete(x.files, f)
+		x.table = nil
 	} else if ok {
 		x.files[f] = suspect{scanned: true}
 	}
 }
 
 // Suspects returns the numbers of the log files that may have live damage, in ascending order. The
-// caller must store them, and pass them to AddSuspects after the next Open.
-func (s *Store) Suspects() (files []uint32) {
-	for _, f := range s.suspectFiles() {
-		files = append(files, uint32(f))
+// caller must store them, and pass them to AddSuspects after the next Open. It must not modify the
+// result, which calls share until the set or the log's files change.
+func (s *Store) Suspects() []uint32 {
+	x := &s.suspects
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if t := s.files.Load(); t != x.table {
+		maps.DeleteFunc(x.files, func(f format.FileSeq, _ suspect) bool { return t.find(f) == nil })
+		x.sorted, x.table = nil, t
+		for f := range x.files {
+			x.sorted = append(x.sorted, uint32(f))
+		}
+		slices.Sort(x.sorted)
 	}
-	return files
+	return slices.Clip(x.sorted)
 }
 
 // AddSuspects makes the given log files suspect. It ignores those that do not exist: Open has
@@ -95,12 +103,12 @@ func (s *Store) SuspectAll() {
 // must be zero or the result of the previous call, and calls must not overlap. Error kinds: any from
 // Scrub.
 func (s *Store) Rescan(at ScrubAt, limit block.ByteCount) (Scrubbed, error) {
-	files := s.suspectFiles()
-	i, found := slices.BinarySearch(files, format.FileSeq(at.File))
+	files := s.Suspects()
+	i, found := slices.BinarySearch(files, at.File)
 	if i == len(files) {
 		return Scrubbed{Done: true}, nil
 	}
-	f := files[i]
+	f := format.FileSeq(files[i])
 	if !found {
 		at = ScrubAt{File: uint32(f)}
 	}

@@ -144,3 +144,28 @@ func TestS4BrokenFileIsNotSealedWithoutRoom(t *testing.T) {
 		t.Errorf("sealed %v, room %+v, suspects %v", f.sealed.Load(), s.allocator.room(), s.Suspects())
 	}
 }
+
+// Every step of a rescan and every heartbeat lists the suspects, and a large disk can have 30,000.
+func TestSuspectsAreSortedOnlyAfterAChange(t *testing.T) {
+	var s Store
+	s.files.Store(&fileTable{all: []*logFile{{}, {}, {}}, seqs: []format.FileSeq{1, 2, 3}})
+	s.AddSuspects([]uint32{3, 1})
+	first := s.Suspects()
+	s.suspects.add(3)
+	s.suspects.step(1, true)
+	if again := s.Suspects(); &again[0] != &first[0] {
+		t.Error("an unchanged set was sorted again")
+	}
+	want := func(files ...uint32) {
+		t.Helper()
+		if got := s.Suspects(); !slices.Equal(got, files) || !slices.Equal(first, []uint32{1, 3}) {
+			t.Fatalf("suspects %v, want %v; the first result is now %v", got, files, first)
+		}
+	}
+	s.suspects.add(2)
+	want(1, 2, 3)
+	s.suspects.end(1)
+	want(2, 3)
+	s.files.Store(&fileTable{all: []*logFile{{}}, seqs: []format.FileSeq{3}})
+	want(3)
+}

@@ -258,7 +258,7 @@ func (c *scrubber) pause() time.Duration {
 
 // load restores what the previous run saved. Without it, the scrub starts over.
 func (c *scrubber) load() {
-	raw, err := readFileUpTo(c.s.cfg.FS, path.Join(c.s.cfg.Dir, scrubFile), maxScrubFile)
+	raw, err := c.read()
 	if errors.Is(err, fs.ErrNotExist) || c.s.disk.store == nil {
 		return
 	}
@@ -274,6 +274,19 @@ func (c *scrubber) load() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.state = rec.ScrubState
+}
+
+// scrubFileRetries is how often a failed read of scrubFile is repeated. Giving up costs a rescan of the
+// whole disk, which takes days.
+const scrubFileRetries = 4
+
+func (c *scrubber) read() ([]byte, error) {
+	for retries := 0; ; retries++ {
+		raw, err := readFileUpTo(c.s.cfg.FS, path.Join(c.s.cfg.Dir, scrubFile), maxScrubFile)
+		if err == nil || errors.Is(err, fs.ErrNotExist) || retries == scrubFileRetries {
+			return raw, err
+		}
+	}
 }
 
 // saveSuspects saves if the set of suspect files has changed (S4). After a failure, it tries once
