@@ -44,6 +44,8 @@ type conn struct {
 	reads    readBatch // the round's short reads that wait for the disk
 	finisher finisher
 	head     []byte // scratch for encoding
+	// giving is the size of the segment whose leaves the peer copies. Each pull has its own connection.
+	giving block.ByteCount
 	// tasks tracks the connection's goroutines that read from disk, create segments or hash payloads.
 	tasks sync.WaitGroup
 }
@@ -65,6 +67,7 @@ func (s *Server) serve(from *client) {
 	}
 	c.w = batchwriter.New(link, func(error) { nc.Close() })
 	defer c.w.Close()
+	defer c.setGiving(0)
 	defer s.chains.locked(func(s *chainStore) { s.Disconnected(c) })
 	defer c.tasks.Wait()
 	defer c.reads.finish(c) // a read that has begun holds its buffer and its log files

@@ -29,7 +29,8 @@ const (
 	// The minimum is raised if necessary to copy each segment within hydrateWithin: to 43 MiB/s for
 	// every 10 GiB that a daemon is receiving. The writes made during the copy must then be fetched from
 	// a peer's log, which keeps them for only 5 minutes, if space allows. A sender does not know how many
-	// others share the work, so it allows the rate of one whole segment, and the receiver limits the total.
+	// others share the work, so it allows the rate of a whole segment for each pull that it serves, and each
+	// receiver limits its own total.
 	hydrateWithin = 4 * 60 // seconds
 	// catchUpPercent is the minimum rate for fetching records, as a percentage of the gateways' load.
 	// A lagging segment catches up only if it fetches faster than the gateway writes. Two lagging
@@ -173,6 +174,8 @@ type peerTraffic struct {
 	fromPeers  atomic.Uint64 // bytes from peers that were enqueued in the log
 	// passLeaves is the sum of pullProgress.total over the running pulls.
 	passLeaves atomic.Int64
+	// giving is the sum of conn.giving over the open connections, which share the outbound rate.
+	giving atomic.Int64
 }
 
 // setTotal records the number of leaves in a pull's current copy pass.

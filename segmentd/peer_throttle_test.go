@@ -267,3 +267,35 @@ func TestR22SparseLeavesCostWhatIsSent(t *testing.T) {
 		}
 	}
 }
+
+// TestR22SenderAllowsAMinimumForEachPull checks that a busy sender does not divide the minimum rate of
+// one segment among all the pulls that it serves.
+func TestR22SenderAllowsAMinimumForEachPull(t *testing.T) {
+	t.Parallel()
+	const size = 8 * wire.LeafBytes
+	donor := joined(t, daemonOn(t, memfs.New(0)), 10)
+	donor.write(1, 20)
+	x := &donor.Server.peerTraffic
+	h, _ := donor.Server.segments.find(donor.id)
+	eventually(t, "the writes are settled", func() bool { return h.log.Extent() == size })
+	x.outbound.limit.Store(1)
+	pulls := []*caller{donor.daemon.dial(), donor.daemon.dial(), donor.daemon.dial()}
+	for i, c := range pulls {
+		m := &x.outbound.mu
+		m.Lock()
+		m.tokens[leafTraffic], m.at[leafTraffic] = 0, x.outbound.clock.Now().Add(-time.Second)
+		m.Unlock()
+		c.send((&wire.Take{Identity: donor.ident(), Count: 1}).Append(nil, 1))
+		c.next()
+		m.Lock()
+		left := block.ByteCount(m.tokens[leafTraffic])
+		m.Unlock()
+		if want := block.ByteCount(i+1) * size / hydrateWithin; left > want || left < want-block.Size {
+			t.Errorf("with %d pulls, %v are left of one second's %v", i+1, left, want)
+		}
+	}
+	for _, c := range pulls {
+		c.nc.Close()
+	}
+	eventually(t, "ended pulls no longer count", func() bool { return x.giving.Load() == 0 })
+}

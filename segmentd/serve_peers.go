@@ -48,8 +48,8 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 		return nil
 	}
 	c.w.Flush() // do not delay earlier replies
-	rate, paid := &c.s.peerTraffic.outbound, takeCost(m.Count, 0)
-	if err := rate.wait(c.s.ctx, leafTraffic, paid, rep.log.Extent()); err != nil {
+	rate, paid, total := &c.s.peerTraffic.outbound, takeCost(m.Count, 0), c.setGiving(rep.log.Extent())
+	if err := rate.wait(c.s.ctx, leafTraffic, paid, total); err != nil {
 		return err
 	}
 	buf := slab.Get(int(m.Count) * block.Size)
@@ -71,7 +71,7 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 		out.Runs = append(out.Runs, wire.Run{Count: r.Count, Kind: runKinds[r.Kind]})
 	}
 	data := res.Data()
-	if err := rate.wait(c.s.ctx, leafTraffic, takeCost(m.Count, block.ByteCount(len(data)))-paid, rep.log.Extent()); err != nil {
+	if err := rate.wait(c.s.ctx, leafTraffic, takeCost(m.Count, block.ByteCount(len(data)))-paid, total); err != nil {
 		buf.Release()
 		return err
 	}
@@ -82,6 +82,13 @@ func (c *conn) handleTake(h wire.Header, meta []byte) error {
 	c.s.counters.GivenBytes.Add(uint64(len(data)))
 	c.send(out.Append(c.head[:0], h.Tag), data, buf)
 	return nil
+}
+
+// setGiving records the size of the segment that the peer copies, and returns the total for all peers.
+func (c *conn) setGiving(size block.ByteCount) block.ByteCount {
+	change := int64(size) - int64(c.giving)
+	c.giving = size
+	return block.ByteCount(c.s.peerTraffic.giving.Add(change))
 }
 
 // handleStanding reports how far the logs of the given segments reach. It changes nothing, so it
