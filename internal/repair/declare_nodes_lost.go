@@ -131,26 +131,26 @@ func (r *round) commonCause(n *metadata.Node, m *nodeHistory) reason {
 		}
 	}
 	tolerated := max(maxIndependentFailures, len(all)/machinesPerFailure) // this many may fail together without a common cause
+	_, countdown := r.holdReason(n, m)
 	switch {
 	case alone && len(failed) <= tolerated:
 		return noNodeIn(n.Zone)
 	case zone > 0 && !alone:
-		return reason{fmt.Sprintf("all nodes of zone %s failed together, which suggests a common cause (network, power)%s", n.Zone, resumeClause(zone)),
-			metadata.ObstacleCommonCause}
+		return reason{r.outageText("all nodes of zone "+string(n.Zone), "network, power", max(zone, countdown)), metadata.ObstacleCommonCause}
 	case len(failed) <= tolerated:
 		return reason{}
 	}
 	few := slices.Sorted(maps.Values(failed))[len(failed)-tolerated-1] // time until so few machines count as failed that no common cause is assumed
-	return reason{fmt.Sprintf("%d of %d machines failed together, which suggests a common cause (network, power, a resource limit)%s",
-		len(failed), len(all), resumeClause(few)), metadata.ObstacleCommonCause}
+	which := fmt.Sprintf("%d of %d machines", len(failed), len(all))
+	return reason{r.outageText(which, "network, power, a resource limit", max(few, countdown)), metadata.ObstacleCommonCause}
 }
 
-// resumeClause returns the end of the message about a node that failed together with many other
-// nodes. The text says when the node's copies will be rebuilt anyway. That time is known only once
-// some of the other nodes have come back; until then the result is "".
-func resumeClause(left time.Duration) string {
+// outageText describes correlated failures. left is the time until the node's copies are rebuilt anyway,
+// which is known only once some of the other nodes are back. Those may have returned before this node failed.
+func (r *round) outageText(which, causes string, left time.Duration) string {
 	if left == forever {
-		return ""
+		return fmt.Sprintf("%s failed together, which suggests a common cause (%s)", which, causes)
 	}
-	return fmt.Sprintf("; some are back, so unless more fail, the rebuild begins in %v", left.Round(time.Second))
+	return fmt.Sprintf("%s had an outage within %v of this one, which suggests a common cause (%s); "+
+		"some are back, so unless more fail, the rebuild begins in %v", which, r.w.times().Together, causes, left.Round(time.Second))
 }

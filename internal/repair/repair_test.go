@@ -183,6 +183,26 @@ func TestH6SlowRestartIsNotLost(t *testing.T) {
 	}
 }
 
+// TestH6FailureSoonAfterAnOutage checks the explanation for a node that fails alone just after its zone
+// has restarted, and that its rebuild begins at the announced time.
+func TestH6FailureSoonAfterAnOutage(t *testing.T) {
+	c := newCluster(t, 3)
+	c.fill(3, 3)
+	c.fail("c1", "c2", "c3")
+	c.pass(time.Minute, nil)
+	c.revive("c1", "c2", "c3")
+	c.pass(time.Minute, nil)
+	c.fail("c1")
+	c.pass(time.Minute, nil)
+	if why := c.plan().Findings[0].Why; !strings.Contains(why, "had an outage within 10m0s of this one") || !strings.HasSuffix(why, "begins in 9m0s") {
+		t.Errorf("the explanation is: %s", why)
+	}
+	c.pass(9*time.Minute+time.Second, nil)
+	if n, err := c.s.Node("c1"); err != nil || !n.GivenUp {
+		t.Errorf("c1 is not declared lost at the announced time: %+v", n)
+	}
+}
+
 // TestH6DisksOfOneMachineCountOnce checks that the failure of several disks in one machine does not
 // count as a correlated failure.
 func TestH6DisksOfOneMachineCountOnce(t *testing.T) {
