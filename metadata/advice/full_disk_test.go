@@ -21,6 +21,9 @@ func TestH47AdviceForARefusedWrite(t *testing.T) {
 		}
 		vs := volumeStatus(copies...)
 		p := losses(vs)[0].problems(metadata.Status{}, vs)[0]
+		if !strings.Contains(p.What, "writes of new data fail") {
+			t.Errorf("%+v: overwrites work, but: %s", c, p.What)
+		}
 		if strings.Contains(p.What, "trims work") != c.trims || strings.Contains(p.Do, "restart gateway") != c.restart {
 			t.Errorf("%+v: %s: %s", c, p.What, p.Do)
 		}

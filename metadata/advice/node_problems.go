@@ -258,6 +258,9 @@ func reduceAdvice(st metadata.Status, zone block.Zone) string {
 	return ""
 }
 
+// refusesWrites describes a full node. Whether a group has enough other copies is reported for its volume.
+const refusesWrites = "refuses writes; reads work, and writes go to the other copies if enough of them have room"
+
 func nodeProblems(st metadata.Status, n metadata.Node) (all []metadata.Problem) {
 	if n.Address == "" && n.Up {
 		all = append(all, nodeProblem(metadata.ProblemNodeNoAddress, n.ID, "has no address: another node has since registered the same one",
@@ -280,7 +283,7 @@ func nodeProblems(st metadata.Status, n metadata.Node) (all []metadata.Problem) 
 	case h.Fullness >= metadata.NoNewSegments && indexPercent(*h) > percent:
 		effect := "takes no new segments"
 		if h.Fullness >= metadata.DiskFull {
-			effect = "refuses writes; reads work, and writes go to the other copies"
+			effect = refusesWrites
 		}
 		p := nodeProblem(metadata.ProblemIndexMemory, n.ID, fmt.Sprintf("uses %d%% of its index memory, and %s", indexPercent(*h), effect),
 			"give its daemon more memory (MemoryMax= in its systemd unit), trim data, or "+addNodes)
@@ -288,7 +291,7 @@ func nodeProblems(st metadata.Status, n metadata.Node) (all []metadata.Problem) 
 		all = append(all, p)
 	case h.Fullness >= metadata.DiskFull:
 		all = append(all, severe(nodeProblem(metadata.ProblemDiskFull, n.ID,
-			fmt.Sprintf("its disk at %s is full (%d%% used) and refuses writes; reads work, and writes go to the other copies", h.Folder, percent),
+			fmt.Sprintf("its disk at %s is full (%d%% used) and %s", h.Folder, percent, refusesWrites),
 			"delete volumes or other programs' files, trim data, raise its --capacity, or "+addNodes+"; it then recovers automatically"+fullDiskMoves(st, n))))
 	case h.Fullness >= metadata.NearlyFull:
 		all = append(all, severe(nodeProblem(metadata.ProblemDiskNearlyFull, n.ID, fmt.Sprintf("is %d%% full", percent),
@@ -327,8 +330,9 @@ func damageProblems(st metadata.Status) []metadata.Problem {
 			continue
 		}
 		all = append(all, severe(nodeProblem(metadata.ProblemDiskDamaged, n.ID,
-			fmt.Sprintf("has %s on its disk at %s, not repaired yet (%d found since it started); reads of the damaged data fail unless another copy has it",
-				block.Counted(n.Health.Unmended, "damaged location"), n.Health.Folder, n.Damaged),
+			fmt.Sprintf("has %s on its disk at %s, not repaired yet (%s found since it started; one error can affect many locations); "+
+				"reads of the damaged data fail unless another copy has it",
+				block.Counted(n.Health.Unmended, "damaged location"), n.Health.Folder, block.Counted(int(n.Damaged), "error")),
 			absentCopiesAdvice(st, n)+"if more appear, the disk is failing: add a node in its zone, and drain this one: `sextant node drain "+string(n.ID)+"`")))
 	}
 	return all

@@ -242,7 +242,7 @@ func TestProblems(t *testing.T) {
 		}, false, []string{"node a1: is drained"}},
 		"damage": {func(st *metadata.Status) {
 			st.Nodes[0].Damaged, st.Nodes[0].Health.Unmended = 3, 2
-		}, false, []string{"!node a1: has 2 damaged locations on its disk at , not repaired yet (3 found"}},
+		}, false, []string{"!node a1: has 2 damaged locations on its disk at , not repaired yet (3 errors found"}},
 		"damage that is mended": {func(st *metadata.Status) { st.Nodes[0].Damaged = 3 }, false, nil},
 		"gateway gone":          {func(st *metadata.Status) { st.Volumes[0].Volume.Leased = false }, false, []string{"volume v: its gateway g () went down without a clean shutdown"}},
 		"closed": {func(st *metadata.Status) {

@@ -9,6 +9,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/mutant"
 	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
+	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/metadata/state"
 )
 
@@ -64,6 +65,17 @@ func reduceCommand(vs metadata.VolumeStatus) string {
 	return fmt.Sprintf("`sextant pg reduce %s --all --zone %s`", vs.Volume.Name, vs.Remedies.Reduce[0])
 }
 
+// autoReduceClause says that groups whose writes wait will run reduceCommand's change by themselves (H28).
+// It returns "" if they will not.
+func autoReduceClause(st metadata.Status, vs metadata.VolumeStatus) string {
+	planned := func(n metadata.Node) bool { return n.Zone == vs.Remedies.Reduce[0] && inMaintenance(n) }
+	if !vs.Volume.Leased || st.Level < state.RepairLevel || st.RepairPaused > 0 ||
+		st.Settings.Time(setting.ZoneReduceAfter) == 0 || slices.ContainsFunc(st.Nodes, planned) {
+		return ""
+	}
+	return "; the groups normally do that automatically, within a minute of the zone's failure"
+}
+
 // cancelCommand returns the command that cancels a group's membership change. If the change drops
 // or restores a zone, the command covers all the volume's groups.
 func cancelCommand(vs metadata.VolumeStatus, pg block.PGIndex) string {
@@ -84,7 +96,7 @@ func unblockAdvice(st metadata.Status, vs metadata.VolumeStatus) string {
 	case len(r.Cancel) > 0:
 		return "start the nodes that are down, or cancel the change that needs them: " + cancelCommand(vs, r.Cancel[0])
 	case reduceCommand(vs) != "":
-		return "start the nodes that are down, or continue without the zone, which discards no copy: " + reduceCommand(vs)
+		return "start the nodes that are down, or continue without the zone, which discards no copy: " + reduceCommand(vs) + autoReduceClause(st, vs)
 	case r.Blocked == 0:
 		return startNodes
 	case r.Restore && vs.Volume.Leased:

@@ -120,7 +120,7 @@ func (l *loss) noSpaceProblem(v *metadata.Volume) metadata.Problem {
 			advice += "; or restart gateway " + string(v.Gateway) + ", which discards that write, and then trim"
 		}
 	}
-	what := fmt.Sprintf("fewer than %d of %d copies of %s have free space: writes fail with ENOSPC; %s",
+	what := fmt.Sprintf("fewer than %d of %d copies of %s have free space: writes of new data fail with ENOSPC; %s",
 		l.quorum.Write, l.quorum.Copies, block.Counted(l.noSpace, "group"), works)
 	return severe(volumeProblem(metadata.ProblemVolumeNoSpace, v.Name, what, advice))
 }
