@@ -178,6 +178,7 @@ func runSegment(c *cli.Context) error {
 	if err != nil {
 		return nameListenFlag(c, err, "listen")
 	}
+	defer d.log.Info("segment daemon stopped")
 	defer s.Close()
 	if advertise == "" && resolvesToLoopback(c.String("listen"), s.Addr()) {
 		d.log.Warn("other machines cannot reach this daemon, because the name in --listen resolves to a loopback address; use a network address",

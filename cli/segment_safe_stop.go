@@ -45,8 +45,9 @@ const stopCheckpointTimeout = time.Minute
 // (U24), because a permitted daemon no longer sends heartbeats. SIGINT ends both waits. A second
 // SIGTERM does not, because a restarted kubelet may send one.
 func (d *daemon) untilStop(registry *segmentnode.Registry, store *logstore.Store) (_ context.Context, release func()) {
+	logStop := sync.OnceFunc(func() { d.log.Info("segment daemon stopping") })
 	if d.c.Context.Err() != nil {
-		return d.c.Context, func() {}
+		return d.c.Context, logStop
 	}
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(d.c.Context), os.Interrupt)
 	var waiting sync.WaitGroup
@@ -57,6 +58,7 @@ func (d *daemon) untilStop(registry *segmentnode.Registry, store *logstore.Store
 			return
 		case <-d.c.Context.Done():
 		}
+		logStop()
 		d.checkpointBeforeStop(ctx, store)
 		if !d.c.Bool("safe-stop") {
 			return
@@ -73,6 +75,7 @@ func (d *daemon) untilStop(registry *segmentnode.Registry, store *logstore.Store
 		registry.AwaitStop(ctx, d.log)
 	})
 	return ctx, func() {
+		logStop()
 		stop()
 		waiting.Wait()
 	}
