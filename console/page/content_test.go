@@ -141,7 +141,7 @@ func TestRepairSentencesAreComplete(t *testing.T) {
 // TestDamageCountsMatchStatus checks that the console counts damage as 'sextant status' does.
 func TestDamageCountsMatchStatus(t *testing.T) {
 	checkText(t, "repairs", textOf(t, "gone", "/repairs", nil), "Damage found since start Blocks repaired Damaged now", "130,000 9,100 2,918")
-	checkText(t, "the node", textOf(t, "gone", "/nodes/a2", nil), "130,000 found since it started, 2,918 not repaired yet")
+	checkText(t, "the node", textOf(t, "gone", "/nodes/a2", nil), "2,918 not repaired yet; errors found since it started: 130,000")
 }
 
 // TestV5StaleFactsLookStale checks that facts from before the metadata service stopped answering are

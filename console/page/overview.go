@@ -104,7 +104,7 @@ func (k *view) verdict() verdict {
 		return verdict{critical, "The metadata service is not responding", "Attached volumes keep working. " +
 			"Until it responds, no other volume can be opened and nothing is repaired. The rest of this page may be out of date."}
 	case known && reserve.Disks < 0:
-		return verdict{critical, "Writes are blocked", "Some groups have too few up-to-date copies for a write quorum."}
+		return verdict{critical, "Writes are blocked", "Some groups have too few up-to-date copies with free space for a write quorum."}
 	case clients || worst == critical && !known:
 		return verdict{critical, "Action needed now", "Data is at risk, or requests are failing or waiting." + tolerance}
 	case worst == critical:
