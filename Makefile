@@ -83,7 +83,7 @@ lint: ## run gofmt, golangci-lint (with go vet), the project's own rules and the
 
 # The next four targets draw new seeds. A failure prints the command that repeats it.
 crash: ## cut the power to the log store N (100000) times in each crash test
-	$(EXPLORE) $(LONG) ./logstore -run '^TestCrash(EverySubset|Random|Encrypted|Paged)$$' -crash.n=$(or $(N),100000) | $(QUIET)
+	$(EXPLORE) $(LONG) ./logstore -run '^TestCrash(EverySubset|Random|Encrypted|Paged|Format5|Upgrade)$$' -crash.n=$(or $(N),100000) | $(QUIET)
 
 SIM_MANY = $(if $(N),-sim.n=$(N),-sim.time=$(or $(TIME),10m)) -sim.cpus=$(or $(CPUS),1)
 SIM_ONE  = -sim.seed=$(SEED) -sim.lines=$(or $(LINES),150)
