@@ -251,6 +251,10 @@ type leafScan struct {
 	current, saved index.Drafts
 	journaled      map[blockmap.Location]bool
 	freed          freedFiles
+	// damaged has the bytes of the leaves, if they can be read. unmoved has the LSNs of the blocks that
+	// those still locate in the record that wrote them.
+	damaged map[int][]byte
+	unmoved map[block.Index]block.LSN
 	// The log alone may not determine the leaves if it is incomplete, or if the segment has copied
 	// blocks from peers.
 	incomplete, copied bool
@@ -261,7 +265,11 @@ type leafScan struct {
 // Error kinds: Unavailable, Closed.
 func (s *Store) leavesFromLog(g *Segment, damaged []damagedLeaf, stop <-chan struct{}) (proven, current map[int][]byte, err error) {
 	scan := leafScan{seg: g.idx, settled: settledPartOf(g), incomplete: g.mayLackRecords(), freed: newFreed(),
-		history: map[int]blockmap.History{}, journaled: map[blockmap.Location]bool{}}
+		history: map[int]blockmap.History{}, journaled: map[blockmap.Location]bool{},
+		damaged: map[int][]byte{}, unmoved: map[block.Index]block.LSN{}}
+	for _, d := range damaged {
+		scan.damaged[d.No] = s.pager.parts.readDamaged(d.At)
+	}
 	g.mu.RLock()
 	for _, d := range damaged {
 		scan.wanted, scan.history[d.No] = append(scan.wanted, d.No), g.mu.index.Settled.History(d.No)
@@ -282,7 +290,7 @@ func (s *Store) leavesFromLog(g *Segment, damaged []damagedLeaf, stop <-chan str
 		confirmed := saved.EncodeLeaf(d.No, p) == d.At.Sum
 		if !confirmed {
 			now.EncodeLeaf(d.No, p)
-			confirmed = scan.confirm(d.Stored, p, s.pager.parts.readDamaged(d.At))
+			confirmed = scan.confirm(d.Stored, p, scan.damaged[d.No])
 		}
 		if current[d.No] = p; confirmed {
 			proven[d.No] = p
@@ -388,19 +396,28 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 			continue
 		}
 		for i := low - first; i < high-first; i++ {
-			addToDrafts(&c.current, r, i, at.Plus(i))
-			if inSaved && !c.journaled[at.Plus(i).Packed()] {
-				addToDrafts(&c.saved, r, i, at.Plus(i))
+			b, l := block.Index(first+i), at.Plus(i)
+			if p := c.damaged[no]; p != nil && d.Type == format.TypeWrite && blockmap.EncodedLocation(p, b) == l.Packed() {
+				c.unmoved[b] = d.LSN
+			}
+			c.addBlock(&c.current, r, i, l)
+			if inSaved && !c.journaled[l.Packed()] {
+				c.addBlock(&c.saved, r, i, l)
 			}
 		}
 	}
 }
 
-// addToDrafts adds block i of r, which is stored at l.
-func addToDrafts(t *index.Drafts, r format.Logged, i int, l format.Location) {
-	if d, b := r.Desc, block.Index(r.Desc.Block)+block.Index(i); d.Type == format.TypeReloc {
-		t.Moved(b, d.LSN, l, r.Sums[i])
-	} else {
+// addBlock adds block i of r, which is stored at l. If a record is in the log twice, and the cleaner
+// has moved a block of one copy, the index normally has the moved block. After a full rebuild it may
+// have the other copy. The data is the same, so the damaged leaf may choose.
+func (c *leafScan) addBlock(t *index.Drafts, r format.Logged, i int, l format.Location) {
+	switch d, b := r.Desc, block.Index(r.Desc.Block)+block.Index(i); {
+	case d.Type != format.TypeReloc:
 		t.Data(b, d.LSN, l, r.Sums[i], format.Location{})
+	case c.unmoved[b] == d.LSN:
+		t.Data(b, d.LSN, l, r.Sums[i], d.Source.Plus(i))
+	default:
+		t.Moved(b, d.LSN, l, r.Sums[i])
 	}
 }

@@ -319,6 +319,29 @@ func TestDamagedLeafIsRebuiltDespiteADuplicateRecord(t *testing.T) {
 	f.reopen()
 }
 
+// After a rebuild of the whole index, it has the second copy of such a record instead.
+func TestDamagedLeafIsRebuiltWithTheDuplicateThatItHad(t *testing.T) {
+	f := newLeafFixture(t)
+	r, holder := write(f.next(), f.last, leafBlocks+20, 1), f.store.hot.head.file
+	for f.store.hot.head.file == holder {
+		put(t, f.g, r)
+	}
+	f.log(r)
+	_, err := f.store.cleaner.clean(holder, nil)
+	must(t, err)
+	freeAll(t, f.store)
+	f.disk = f.disk.CrashClone(rng(1), 1)
+	withoutCheckpoints(t, f.disk)
+	f.store = open(t, f.disk, paged(1))
+	f.g = segment(t, f.store, 1)
+	must(t, f.g.SetFloor(f.last))
+	f.save()
+	f.damage()
+	scrubLeaves(t, f.store)
+	f.store.cleaner.step(nil)
+	f.reopen()
+}
+
 // An outage of the disk that ends just before a leaf would be given up costs no data.
 func TestDamagedLeafIsReadAgainBeforeItIsGivenUp(t *testing.T) {
 	f := newLeafFixture(t)
@@ -352,8 +375,8 @@ func TestDamagedLeafIsRebuiltWithoutLoadingTheOthers(t *testing.T) {
 	}
 	f.store.cleaner.rebuildLeaves(nil)
 	f.hooks.onRead = nil
-	if loaded := f.g.IndexInMemory(0, 1); reads != 4 || loaded {
-		t.Errorf("%d reads, want 1 of each other leaf and 2 of the damaged one; others were loaded: %v", reads, loaded)
+	if loaded := f.g.IndexInMemory(0, 1); reads != 5 || loaded {
+		t.Errorf("%d reads, want 1 of each other leaf and 3 of the damaged one; others were loaded: %v", reads, loaded)
 	}
 	f.reopen()
 }

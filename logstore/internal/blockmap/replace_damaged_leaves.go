@@ -120,6 +120,11 @@ func lostLeaf() []byte {
 	return p
 }
 
+// EncodedLocation returns the location of block b in p, the encoding of its leaf.
+func EncodedLocation(p []byte, b block.Index) Location {
+	return Location(binary.LittleEndian.Uint64(p[b%LeafBlocks*8:]))
+}
+
 // History is what has happened to an evicted leaf since it was saved.
 type History struct {
 	// SavedLSN is the LSN of the last change in the saved leaf, or 0 if that is unknown.
