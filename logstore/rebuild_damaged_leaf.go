@@ -396,10 +396,7 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 			continue
 		}
 		for i := low - first; i < high-first; i++ {
-			b, l := block.Index(first+i), at.Plus(i)
-			if p := c.damaged[no]; p != nil && d.Type == format.TypeWrite && blockmap.EncodedLocation(p, b) == l.Packed() {
-				c.unmoved[b] = d.LSN
-			}
+			l := at.Plus(i)
 			c.addBlock(&c.current, r, i, l)
 			if inSaved && !c.journaled[l.Packed()] {
 				c.addBlock(&c.saved, r, i, l)
@@ -408,11 +405,15 @@ func (c *leafScan) add(r format.Logged, at format.Location) {
 	}
 }
 
-// addBlock adds block i of r, which is stored at l. If a record is in the log twice, and the cleaner
-// has moved a block of one copy, the index normally has the moved block. After a full rebuild it may
-// have the other copy. The data is the same, so the damaged leaf may choose.
+// addBlock adds block i of r, which is stored at l. If a record is in the log twice, the index normally
+// has the first copy, wherever the cleaner has moved it. After a full rebuild it may have the other
+// copy. The data is the same, so the damaged leaf may choose.
 func (c *leafScan) addBlock(t *index.Drafts, r format.Logged, i int, l format.Location) {
-	switch d, b := r.Desc, block.Index(r.Desc.Block)+block.Index(i); {
+	d, b := r.Desc, block.Index(r.Desc.Block)+block.Index(i)
+	switch p := c.damaged[int(b/leafBlocks)]; {
+	case d.Type == format.TypeWrite && p != nil && blockmap.EncodedLocation(p, b) == l.Packed():
+		c.unmoved[b] = d.LSN
+		t.Moved(b, d.LSN, l, r.Sums[i])
 	case d.Type != format.TypeReloc:
 		t.Data(b, d.LSN, l, r.Sums[i], format.Location{})
 	case c.unmoved[b] == d.LSN:
