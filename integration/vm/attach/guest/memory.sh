@@ -21,6 +21,9 @@ unwritten() { echo $(($(memory Dirty) + $(memory Writeback))); }
 
 echo 90 > /proc/sys/vm/dirty_ratio
 echo 90 > /proc/sys/vm/dirty_background_ratio
+# A journal commit or periodic writeback would block the writer early, at a time that depends on its speed.
+echo 0 > /proc/sys/vm/dirty_writeback_centisecs
+mount -o remount,commit=3600 /mnt
 for f in $files; do echo > /mnt/$f; done # to make one the disk has to be read
 sync
 ask away
