@@ -44,16 +44,21 @@ func TestD12DeadClientsRequestsAreDropped(t *testing.T) {
 		c := session(t, s, "disk")
 		c.writes(1, 20)
 		first, second := <-held, <-held
+		linger := 60 // Close returns once the server's kernel has all the requests and the FIN
 		if reset {
-			c.Conn.(*net.TCPConn).SetLinger(0)
+			linger = 0
 		}
+		c.Conn.(*net.TCPConn).SetLinger(linger)
 		c.Close()
 		do(b, first)
 		do(b, second)
-		until(t, "the device is closed", func() bool { return b.Closed.Load() == 1 })
-		if len(held) != 0 {
-			t.Errorf("reset %v: %d requests of a dead client were begun", reset, len(held))
-		}
+		until(t, "the device is closed", func() bool {
+			for len(held) > 0 { // the server would wait for it
+				(<-held).Complete(nil)
+				t.Errorf("reset %v: a request of a dead client was begun", reset)
+			}
+			return b.Closed.Load() == 1
+		})
 		got := make([]byte, 3*block.Size)
 		b.Disk("disk").Read(0, got)
 		if got[0] != 1 || got[block.Size] != 2 || got[2*block.Size] != 0 {
