@@ -11,10 +11,12 @@ import (
 )
 
 // Replace writes a file that has one writer at a time. A crash leaves either the old contents or the new
-// ones, and perhaps path.new, which the next call reuses. After success the new contents are durable, if
+// ones, and perhaps path.new, which the next call removes. After success the new contents are durable, if
 // the directory can be synced.
 func Replace(path string, data []byte, mode fs.FileMode) error {
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
+	// An existing file would keep its mode and owner. If it cannot be removed, OpenFile fails.
+	_ = unix.Unlink(path + ".new")
+	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err
 	}

@@ -33,3 +33,18 @@ func TestReplace(t *testing.T) {
 		}
 	}
 }
+
+func TestReplaceDoesNotReuseALeftover(t *testing.T) {
+	for name, link := range map[string]func(string, string) error{"file": os.Link, "symbolic link": os.Symlink} {
+		dir := t.TempDir()
+		path, other := filepath.Join(dir, "credentials"), filepath.Join(dir, "other")
+		testutil.Must(t, os.WriteFile(other, nil, 0o644))
+		testutil.Must(t, link(other, path+".new"))
+		testutil.Must(t, Replace(path, []byte("secret"), 0o600))
+		info, err := os.Lstat(path)
+		testutil.Must(t, err)
+		if got, err := os.ReadFile(other); err != nil || len(got) > 0 || info.Mode() != 0o600 {
+			t.Errorf("with a leftover %s, the mode is %v, and the other file has %q, %v", name, info.Mode(), got, err)
+		}
+	}
+}
