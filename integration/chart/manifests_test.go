@@ -23,7 +23,7 @@ func TestHelmLint(t *testing.T) {
 func TestManifestsDecodeStrictly(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "decode")
 	// Kubernetes' types compile much faster without optimization.
-	mustRun(t, "go", "build", "-C", "testdata/decode", "-buildvcs=false", "-gcflags=k8s.io/...=-N -l -dwarf=false", "-ldflags=-s", "-o", program)
+	mustRun(t, root+"/scripts/retry", "go", "build", "-C", "testdata/decode", "-buildvcs=false", "-gcflags=k8s.io/...=-N -l -dwarf=false", "-ldflags=-s", "-o", program)
 	eachForm(t, func(t *testing.T, c chart, form string) {
 		decode := func(manifests string) error {
 			cmd := exec.CommandContext(t.Context(), program)

@@ -121,7 +121,9 @@ func publishedRoles(t *testing.T, sidecar value) objects {
 	name := sidecar.text("name")
 	_, version, _ := strings.Cut(sidecar.text("image"), ":")
 	major, _, _ := strings.Cut(version, ".")
-	out := mustRun(t, "go", "-C", t.TempDir(), "mod", "download", "-json", "github.com/kubernetes-csi/external-"+name+"/"+major+"@"+version)
+	source := "github.com/kubernetes-csi/external-" + name + "/" + major + "@" + version
+	mustRun(t, root+"/scripts/retry", "go", "-C", t.TempDir(), "mod", "download", source) // with -json, each attempt would print
+	out := mustRun(t, "go", "-C", t.TempDir(), "mod", "download", "-json", source)
 	var module struct{ Dir string }
 	if err := json.Unmarshal([]byte(out), &module); err != nil {
 		t.Fatal(err)
