@@ -49,3 +49,18 @@ func TestTreeUnitOrder(t *testing.T) {
 		}
 	}
 }
+
+// TestTreeDropIns checks that a page about drop-ins names the section of their settings. systemd
+// ignores a setting that is outside its section.
+func TestTreeDropIns(t *testing.T) {
+	for page, text := range documents(t) {
+		if !strings.Contains(text, "systemctl edit") && !strings.Contains(text, "drop-in") {
+			continue
+		}
+		for setting, section := range map[string]string{"After=": "[Unit]", "Environment=": "[Service]", "ReadWritePaths=": "[Service]"} {
+			if strings.Contains(text, setting) && !strings.Contains(text, section) {
+				t.Errorf("%s: say that %s belongs under %s", page, setting, section)
+			}
+		}
+	}
+}
