@@ -66,7 +66,7 @@ func Load(dir string) (*Plan, error) {
 		return nil, invalidf("%s was written by a newer version of Sextant: use that version", name)
 	}
 	if err != nil || p.ID == "" || slices.ContainsFunc(p.Files, func(f string) bool { return !filepath.IsLocal(f) }) {
-		return nil, invalidf("%s is damaged: restore it from a copy", name)
+		return nil, invalidf("%s is damaged: restore it from a backup", name)
 	}
 	return p, nil
 }
@@ -134,7 +134,7 @@ func openCA(dir string, mayCreate bool, now time.Time) (*ca.Authority, error) {
 	case mayCreate:
 		return ca.Create(dir, now)
 	}
-	return nil, block.Errorf(block.NotFound, "the CA in %s is missing, and the cluster would not trust a new one: restore it from a copy", dir)
+	return nil, block.Errorf(block.NotFound, "the CA in %s is missing, and the cluster would not trust a new one: restore it from a backup", dir)
 }
 
 func (r *Result) signCertificates(dir string, authority *ca.Authority, clients []string) error {

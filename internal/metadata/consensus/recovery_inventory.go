@@ -217,7 +217,7 @@ func (inv *inventory) done(s *state.State) (ended bool, waits string, err error)
 	switch {
 	case len(awaited) > 0:
 		return false, fmt.Sprintf(
-			"%d nodes have listed their segments, but not these: %s. Start them. "+
+			"%d nodes have listed their segments, but not these: %s. Start any that are not running. "+
 				"If a node's disk is permanently lost, add --lost NODE", inv.mu.listed.Nodes(), strings.Join(awaited, ", ")), nil
 	case inv.mu.listed.Nodes() == 0 || inv.mu.cluster.IsZero():
 		return false, "no segment daemon of the cluster has connected yet: start all of them", nil

@@ -151,7 +151,7 @@ func TestD8InventoryWaitsForAllNodes(t *testing.T) {
 	if _, err := c.recordCall(metadata.Heading{Cluster: cluster}, "lost"); err != nil {
 		t.Error(err)
 	}
-	waits("but not these: a1. Start them")
+	waits("but not these: a1. Start any that are not running")
 	list := func(part uint32, more bool, failed string) error {
 		_, err := c.ListCopies(within(t), &pb.ListCopiesRequest{
 			Node: "a1", Zone: "a",
