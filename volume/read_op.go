@@ -446,19 +446,17 @@ func (o *readOp) chooseLocked() (m quorum.Member, home, ok bool) {
 			return m, false, true
 		}
 	}
-	if o.count >= wire.LongRead { // most of their CPU time goes to encryption, which a local socket saves
-		for i, m := range order {
-			if up.Has(m) && costs[m] <= 2*least && o.membership.links[m].reads.local() {
-				return m, i == 0, true
-			}
+	m = -1 // if no candidate is connected
+	for i, next := range order {
+		switch {
+		case !up.Has(next) || costs[next] > 2*least:
+		case o.count < wire.LongRead || o.membership.links[next].reads.local():
+			return next, i == 0, true
+		case !ok: // a long read looks further for a local socket, because encryption takes most of its CPU time
+			m, home, ok = next, i == 0, true
 		}
 	}
-	for i, m := range order {
-		if up.Has(m) && costs[m] <= 2*least {
-			return m, i == 0, true
-		}
-	}
-	return -1, false, false // no candidate is connected
+	return m, home, ok
 }
 
 // cost estimates the latency of one more read of n blocks from this daemon. A large read waits for
