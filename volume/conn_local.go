@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/wireclient"
@@ -20,8 +21,8 @@ func (l *link) preferLocal(ctx context.Context, call wireclient.Call, daemon wir
 	}
 	local, frames, err := wireclient.DialLocal(ctx, call, dir, daemon)
 	if err != nil {
-		if !errors.Is(err, block.NotFound) && ctx.Err() == nil && l.pool.localWarnings.Allow() {
-			l.log.Warn("cannot use a local socket, using TLS instead", "err", err)
+		if !errors.Is(err, block.NotFound) && ctx.Err() == nil {
+			l.warnLocal(err)
 		}
 		return nc, r
 	}
@@ -30,6 +31,14 @@ func (l *link) preferLocal(ctx context.Context, call wireclient.Call, daemon wir
 	}
 	nc.Close()
 	return local, frames
+}
+
+// warnLocal logs at most once a minute for the whole pool, because a bad directory affects every
+// connection, even those to other machines.
+func (l *link) warnLocal(err error) {
+	if _, ok := l.pool.localWarnings.Every(time.Minute, l.pool.cfg.Clock.Now()); ok {
+		l.log.Warn("cannot use a local socket, using TLS instead", "err", err)
+	}
 }
 
 // local reports whether the connection is up, and uses a local socket.

@@ -1,12 +1,18 @@
 package volume
 
 import (
+	"log/slog"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/certs"
+	"github.com/sextantdisk/sextant/internal/certs/certstest"
+	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/internal/wireclient"
 	"github.com/sextantdisk/sextant/wire"
@@ -41,6 +47,25 @@ func TestC18GatewayFollowsTheLocalSocket(t *testing.T) {
 	restart(dir, 1, "the socket that replaces the stale one")
 	testutil.Must(t, os.Chmod(dir, 0o777))
 	restart(dir, 0, "TLS with a directory that others can write")
+}
+
+func TestBadSocketDirectoryWarnsOnceAMinute(t *testing.T) {
+	t.Parallel()
+	dir, now := testutil.SocketDir(t), clock.NewFake(time.Time{})
+	testutil.Must(t, os.Chmod(dir, 0o777))
+	pool := &Pool{cfg: PoolConfig{Clock: now, LocalSockets: dir}}
+	call := wireclient.Call{Certs: certstest.NewCA(t, "ca").Peer(certs.Name{Role: certs.Gateway, ID: "g"}, certs.Require)}
+	for range 2 {
+		var log strings.Builder
+		for range 6 {
+			l := &link{pool: pool, log: slog.New(slog.NewTextHandler(&log, nil))}
+			l.preferLocal(t.Context(), call, wire.Welcome{}, nil, nil)
+		}
+		if strings.Count(log.String(), "cannot use a local socket") != 1 {
+			t.Errorf("want one warning, got:\n%s", &log)
+		}
+		now.Advance(time.Minute)
+	}
 }
 
 func TestR31LongReadsPreferALocalDaemonThatKeepsUp(t *testing.T) {
