@@ -19,6 +19,9 @@ import (
 	"github.com/sextantdisk/sextant/volume/holder"
 )
 
+// hangupKey is set in App.Metadata by a command that reports SIGHUP as an interrupt.
+const hangupKey = "hangup"
+
 // Main runs the command line and returns the exit status.
 func Main(version string, args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -40,12 +43,12 @@ func Main(version string, args []string, stdout, stderr io.Writer) int {
 		err = app.RunContext(ctx, args)
 	}
 	if err != nil {
-		message := err.Error()
-		if ctx.Err() != nil { // interrupted by a signal
+		message, interrupted := err.Error(), ctx.Err() != nil || app.Metadata[hangupKey] != nil
+		if interrupted {
 			message = strings.ReplaceAll(message, context.Canceled.Error(), "interrupted")
 		}
 		if asJSON {
-			printJSONError(stderr, errorJSON{classifyError(err, ctx.Err() != nil), message, exitStatus(err)})
+			printJSONError(stderr, errorJSON{classifyError(err, interrupted), message, exitStatus(err)})
 			return exitStatus(err)
 		}
 		fmt.Fprintf(stderr, "sextant: %s\n", escapeControls(message))

@@ -94,7 +94,10 @@ func benchConfig(c *cli.Context) (cfg benchmark.Config, err error) {
 	if cfg.Limit, err = benchLimit(c); err != nil {
 		return cfg, err
 	}
-	cfg.Notify = notifier(c)
+	if err := quorumFromFlags(c, metadata.DefaultQuorum).Check(); err != nil {
+		return cfg, usageError{commandPath(c), err}
+	}
+	cfg.Notify, cfg.Warn = notifier(c), func(message string) { warnf(c, "%s", message) }
 	cfg.Progress = func(step string, total block.ByteCount) (func(block.ByteCount), func()) {
 		p := startProgress(c, step, total)
 		return p.add, p.end
@@ -130,11 +133,14 @@ func runBench(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 		return err
 	}
 	cfg.Quorum = spec.Quorum
-	ctx, stop := untilHangup(ctx)
+	running, stop := untilHangup(ctx)
 	defer stop()
-	report, err := benchmark.Run(ctx, m, cfg)
+	report, err := benchmark.Run(running, m, cfg)
+	if running.Err() != nil && ctx.Err() == nil {
+		c.App.Metadata[hangupKey] = true
+	}
 	if report == nil {
-		return suggestThreeCopies(ctx, m, cfg.Quorum, err)
+		return suggestThreeCopies(running, m, cfg.Quorum, err)
 	}
 	out := benchJSON{report.Gateway.String(), uint64(cfg.Geometry.Size), uint64(cfg.Geometry.PGSize), cfg.Quorum.Copies, jsonList(report.Results, toBenchJobJSON)}
 	return cmp.Or(printResult(c, out, out.table), err)

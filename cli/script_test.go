@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -63,6 +65,9 @@ func TestMain(m *testing.M) {
 			run := func() int { return cli.Main("v-test", os.Args, os.Stdout, os.Stderr) }
 			if os.Getenv(terminalVariable) != "" {
 				os.Exit(onTerminal(run))
+			}
+			if os.Getenv("TEST_UNDO_NOHUP") != "" { // the tests may have inherited an ignored SIGHUP
+				signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 			}
 			status := run()
 			if os.Getenv(drainVariable) != "" {

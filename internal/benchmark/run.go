@@ -16,11 +16,11 @@ import (
 type Config struct {
 	Gateways []greet.Address // the first that answers is used
 	Geometry block.Geometry  // from NewGeometry
-	Quorum   metadata.Quorum
+	Quorum   metadata.Quorum // must be valid
 	Jobs     []Job
 	Limit    Limit // of each job
-	// Notify receives messages for the operator.
-	Notify func(string)
+	// Notify receives messages for the operator, and Warn those that affect the results.
+	Notify, Warn func(string)
 	// Progress is called before the fill and before each job. total is 0 if it is unknown.
 	Progress func(step string, total block.ByteCount) (add func(block.ByteCount), end func())
 }
@@ -46,14 +46,11 @@ func NewGeometry(size, pgSize block.ByteCount) (block.Geometry, error) {
 // returns a report if any job has finished. Error kinds: NoSpace, Unavailable, Mismatch; any from
 // CreateVolume.
 func Run(ctx context.Context, m *metadata.Client, cfg Config) (report *Report, err error) {
-	if err := cfg.Quorum.Check(); err != nil {
-		return nil, err
-	}
 	at, err := firstReachable(ctx, cfg.Gateways)
 	if err != nil {
 		return nil, err
 	}
-	if err := deleteLeftovers(ctx, m, stepTimeout, cfg.Notify); err != nil {
+	if err := deleteLeftovers(ctx, m, stepTimeout, cfg.Notify, cfg.Warn); err != nil {
 		return nil, err
 	}
 	if err := checkSpace(ctx, m, cfg.Quorum, cfg.Geometry.Size); err != nil {

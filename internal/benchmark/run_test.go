@@ -27,6 +27,7 @@ func start(t *testing.T) (*metadata.Client, Config) {
 		Gateways: []greet.Address{greet.Address("unix:" + c.Socket)}, Geometry: g, Quorum: metadata.DefaultQuorum,
 		Jobs: Jobs[:1], Limit: Limit{Requests: 2}, Notify: func(message string) { t.Log(message) },
 	}
+	cfg.Warn = cfg.Notify
 	return c.Client, afterFill(cfg, func() {})
 }
 
@@ -59,8 +60,13 @@ func remaining(t *testing.T, m *metadata.Client, want int) []metadata.Volume {
 func TestL23ConcurrentRunsKeepTheirVolumes(t *testing.T) {
 	m, cfg := start(t)
 	_, err := Run(t.Context(), m, afterFill(cfg, func() {
+		warned := false
+		cfg.Warn = func(string) { warned = true }
 		_, err := Run(t.Context(), m, cfg)
 		testutil.Must(t, err)
+		if !warned {
+			t.Error("the second run does not warn about the first")
+		}
 		if v := remaining(t, m, 1)[0]; !v.Unsaved || v.PGs == 0 {
 			t.Errorf("the scratch volume is backed up, or empty: %+v", v)
 		}
@@ -79,11 +85,11 @@ func TestL23OnlyLeftoversAreDeleted(t *testing.T) {
 	testutil.Must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	if err := deleteLeftovers(ctx, m, time.Hour, func(string) { cancel() }); !errors.Is(err, context.Canceled) {
+	if err := deleteLeftovers(ctx, m, time.Hour, func(string) { cancel() }, cfg.Warn); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 	remaining(t, m, 2)
-	testutil.Must(t, deleteLeftovers(t.Context(), m, 0, cfg.Notify))
+	testutil.Must(t, deleteLeftovers(t.Context(), m, 0, cfg.Notify, cfg.Warn))
 	remaining(t, m, 1)
 
 	killed, err := createScratch(t.Context(), m, metadata.NewVolumeID(), &cfg)

@@ -28,7 +28,7 @@ func scratchName(id block.VolumeID) string {
 
 // deleteLeftovers deletes the scratch volumes of runs that were killed. A volume without data may
 // belong to a run that is about to connect, so it is given until grace has passed.
-func deleteLeftovers(ctx context.Context, m *metadata.Client, grace time.Duration, notify func(string)) error {
+func deleteLeftovers(ctx context.Context, m *metadata.Client, grace time.Duration, notify, warn func(string)) error {
 	all, err := m.Volumes(ctx)
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func deleteLeftovers(ctx context.Context, m *metadata.Client, grace time.Duratio
 		case err == nil:
 			notify(fmt.Sprintf("deleted volume %s, which an earlier benchmark left behind", v.Name))
 		case errors.Is(err, block.Held):
-			notify(fmt.Sprintf("volume %s is in use: if another benchmark is running, both will show lower results", v.Name))
+			warn(fmt.Sprintf("volume %s is in use: if another benchmark is running, both will show lower results", v.Name))
 		case !errors.Is(err, block.NotFound):
 			return block.Wrap(block.KindOf(err), err, "cannot delete volume %s, which an earlier benchmark left behind", v.Name)
 		}
