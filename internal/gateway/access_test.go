@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -219,9 +218,7 @@ func testConfig(t *testing.T, m *metadata.Client, flags string) Config {
 	testutil.Must(t, set.Parse(strings.Fields(flags)))
 	clientTLS, err := options.Load()
 	testutil.Must(t, err)
-	dir, err := os.MkdirTemp("", "gateway") //nolint:usetesting // t.TempDir can be too long for a socket's path
-	testutil.Must(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testutil.SocketDir(t)
 	return Config{Metadata: m, Logger: slog.New(slog.DiscardHandler), Listen: "127.0.0.1:0", Socket: filepath.Join(dir, "s"), Takeover: true, TLS: clientTLS}
 }
 

@@ -36,14 +36,6 @@ func (s *Store) String() string { return s.Address }
 // Copy returns a store with the same objects and another name.
 func (s *Store) Copy(name string) *Store { return &Store{s.Clone(), NewStore(name).Address} }
 
-// bubbleClock follows the time of the synctest bubble in Elapsed too.
-type bubbleClock struct {
-	clock.Clock
-	start time.Time
-}
-
-func (c bubbleClock) Elapsed() time.Duration { return time.Since(c.start) }
-
 // Cluster is a metadata leader without nodes. Its methods fail the test on any error.
 type Cluster struct {
 	ID      block.ClusterID
@@ -85,7 +77,7 @@ func (c *Cluster) must(err error) {
 func (c *Cluster) lead(st *state.State) {
 	c.t.Helper()
 	var err error
-	c.ID, c.state, c.Clock = st.Cluster(), st, bubbleClock{clock.Real(), time.Now().Add(-time.Hour)}
+	c.ID, c.state, c.Clock = st.Cluster(), st, testutil.VirtualClock(time.Hour)
 	c.Leader = standalone.New(st, c.Clock, func(*pb.Command) {})
 	c.Meta, err = metadata.Dial([]string{"leader.invalid:1"}, metadata.Options{Conn: c.Leader})
 	c.must(err)

@@ -10,21 +10,12 @@ import (
 
 	"github.com/sextantdisk/sextant/internal/backup/pacedstore"
 	"github.com/sextantdisk/sextant/internal/block"
-	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/sizebench"
 	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/pack"
 )
-
-// bubbleClock is the virtual time of a synctest bubble.
-type bubbleClock struct {
-	clock.Clock
-	start time.Time
-}
-
-func (c bubbleClock) Elapsed() time.Duration { return time.Since(c.start) }
 
 // history stores a volume with one run and a log, in packs of one block.
 func history(t *testing.T, runPacks, logPacks int) *memstore.Store {
@@ -60,7 +51,7 @@ func copyRate(t *testing.T, from *memstore.Store, packSize block.ByteCount) (rat
 	synctest.Test(t, func(t *testing.T) {
 		o := pacedstore.Options{Scale: float64(packSize / block.Size)}
 		to := pacedstore.New(memstore.New(), o)
-		c := New(Config{From: pacedstore.New(from, o), To: to, Clock: bubbleClock{clock.Real(), time.Now()}, KeepObsolete: time.Hour})
+		c := New(Config{From: pacedstore.New(from, o), To: to, Clock: testutil.VirtualClock(0), KeepObsolete: time.Hour})
 		c.memory.TryAcquire(int64(memoryLimit - memoryLimit/packSize*block.Size)) // scales the limit
 		testutil.Must(t, c.Copy(t.Context()).Err())
 		rate = to.Counts().Puts.Rate / 1e6
@@ -95,7 +86,7 @@ func TestK8CopyStopsThreePacksAfterAFailedOne(t *testing.T) {
 			}
 			return nil
 		}
-		c := New(Config{From: from, To: to, Clock: bubbleClock{clock.Real(), time.Now()}, KeepObsolete: time.Hour})
+		c := New(Config{From: from, To: to, Clock: testutil.VirtualClock(0), KeepObsolete: time.Hour})
 		r := c.Pass(t.Context())
 		if left, known := c.Backlog(); r.Err() == nil || r.Volumes[0].Last.Unix() != 4 || !known || left/block.Size != 14 {
 			t.Errorf("after the failure: %+v, with %v left", r, left)
@@ -113,7 +104,7 @@ func TestK54SlowLinkKeepsPassesShort(t *testing.T) {
 	from := history(t, 60, 1)
 	synctest.Test(t, func(t *testing.T) {
 		to := pacedstore.New(memstore.New(), pacedstore.Options{Link: 10e6, Scale: float64(64 * block.MiB / block.Size)})
-		c := New(Config{From: from, To: to, Clock: bubbleClock{clock.Real(), time.Now()}, KeepObsolete: time.Hour})
+		c := New(Config{From: from, To: to, Clock: testutil.VirtualClock(0), KeepObsolete: time.Hour})
 		for range 3 {
 			began := time.Now()
 			if r := c.Pass(t.Context()); r.Err() != nil || !r.More || time.Since(began) > 35*time.Second { // four packs
@@ -147,7 +138,7 @@ func TestInterruptedCopyStartsNoMoreTransfers(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		to := uncancelable{memstore.New(), interrupt}
-		cfg := Config{From: uncancelable{Store: history(t, 1, 20)}, To: to, Clock: bubbleClock{clock.Real(), time.Now()}, KeepObsolete: time.Hour}
+		cfg := Config{From: uncancelable{Store: history(t, 1, 20)}, To: to, Clock: testutil.VirtualClock(0), KeepObsolete: time.Hour}
 		err := New(cfg).Copy(ctx).Err()
 		if n := len(contents(t, to, "/log/")); n > logPacksAtOnce || !errors.Is(err, context.Canceled) {
 			t.Errorf("the interrupted copy has %d log packs, and returns %v", n, err)

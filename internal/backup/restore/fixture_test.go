@@ -24,14 +24,6 @@ import (
 	"github.com/sextantdisk/sextant/s3sync/view"
 )
 
-// bubbleClock is the virtual time of a synctest bubble.
-type bubbleClock struct {
-	clock.Clock
-	start time.Time
-}
-
-func (c bubbleClock) Elapsed() time.Duration { return time.Since(c.start) }
-
 // addressed is a store in memory with an address that a cluster accepts.
 type addressed struct{ *memstore.Store }
 
@@ -70,7 +62,7 @@ var bothLevels = []uint32{record.Level - 1, state.Version}
 
 func newFixture(t *testing.T, level uint32) *fixture {
 	f := &fixture{t: t, ctx: t.Context(), level: level, store: addressed{memstore.New()}, said: &messages{}}
-	st, now := state.New(), bubbleClock{clock.Real(), time.Now()}
+	st, now := state.New(), testutil.VirtualClock(0)
 	f.state, f.clock = st, now
 	entry, err := state.Encode(&metadatapb.Command{Body: &metadatapb.Command_InitCluster{InitCluster: &metadatapb.InitCluster{Cluster: clusterA[:],
 		Level: level}}})

@@ -25,14 +25,6 @@ const (
 // image is a volume's contents: the byte that fills each block, by block number. Zeroes are absent.
 type image map[int]byte
 
-// bubbleClock is the clock of a synctest bubble.
-type bubbleClock struct {
-	clock.Clock
-	start time.Time
-}
-
-func (c bubbleClock) Elapsed() time.Duration { return time.Since(c.start) }
-
 // disk is what a volume's segments hold.
 type disk struct {
 	mu     sync.Mutex

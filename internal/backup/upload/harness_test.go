@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
@@ -65,7 +66,7 @@ type harness struct {
 }
 
 func newHarness(t *testing.T, generation record.Generation) *harness {
-	s := &harness{T: t, clock: bubbleClock{clock.Real(), time.Now()}, disk: newDisk()}
+	s := &harness{T: t, clock: testutil.VirtualClock(0), disk: newDisk()}
 	s.cluster = &fakeCluster{rec: record.Record{Volume: volumeID, Generation: generation, Adopted: generation}}
 	s.store.Store(newStore("one", memstore.New()))
 	return s

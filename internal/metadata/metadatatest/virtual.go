@@ -9,6 +9,7 @@ import (
 	"github.com/sextantdisk/sextant/internal/clock"
 	"github.com/sextantdisk/sextant/internal/network"
 	"github.com/sextantdisk/sextant/internal/network/memnet"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // networks maps the *testing.T of each running Virtual test to its *memnet.Network.
@@ -46,13 +47,5 @@ func Network(t testing.TB) network.Network {
 	return network.TCP{}
 }
 
-// Clock returns a clock that follows virtual time in Elapsed too. clock.Real consults the kernel
-// for that.
-func Clock() clock.Clock { return virtualClock{clock.Real(), time.Now().Add(-time.Hour)} }
-
-type virtualClock struct {
-	clock.Clock
-	boot time.Time
-}
-
-func (c virtualClock) Elapsed() time.Duration { return time.Since(c.boot) }
+// Clock returns the virtual clock of a machine that started an hour ago.
+func Clock() clock.Clock { return testutil.VirtualClock(time.Hour) }
