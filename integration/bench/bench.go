@@ -148,7 +148,13 @@ func (t *trial) run(ctx context.Context, out *Run) (err error) {
 	}
 	section.Note, err = describe()
 	out.Sections, out.Results = append(out.Sections, section), append(out.Results, results...)
-	return cmp.Or(err, t.checkLocalDaemons(ctx), t.profileDeployment(ctx))
+	if err != nil {
+		return err
+	}
+	if err := t.checkLocalDaemons(ctx); err != nil {
+		return err
+	}
+	return t.profileDeployment(ctx)
 }
 
 // setUp starts the servers, and writes their volumes.
