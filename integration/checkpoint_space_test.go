@@ -118,7 +118,7 @@ func TestUpgradeOfADiskWithoutRoomForCheckpoints(t *testing.T) {
 		t.Run(state, func(t *testing.T) {
 			t.Parallel()
 			const size = 64 * block.MiB
-			b := newBurnIn(t, cluster.BuildCommit(t, "f459b8a1"), size, 55, 2)
+			b := newBurnIn(t, cluster.BuildCommit(t, "v0.3.0"), size, 55, 2)
 			node, gateway := b.c.Segments[0], b.c.Gateways[0]
 			load := b.write(100 * size)
 			await(t, 3*time.Minute, "failing checkpoints", func() bool { return strings.Contains(node.LogTail(), "no space for a checkpoint") })

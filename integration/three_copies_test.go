@@ -17,6 +17,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clusterplan"
+	"github.com/sextantdisk/sextant/internal/testutil"
 	"github.com/sextantdisk/sextant/metadata"
 )
 
@@ -38,15 +39,8 @@ func startSmall(t *testing.T, o cluster.Options, size block.ByteCount) *smallClu
 	s.sextant, s.m = operator(t, s.Cluster)
 	var err error
 	s.tester, err = stamp.New(stamp.Config{URI: s.URI(0, "v"), Blocks: int(size / block.Size), Connections: 1, Depth: 2, MaxBlocks: 2, Pace: 40, Seed: 1})
-	s.must(err)
+	testutil.Must(s.t, err)
 	return s
-}
-
-func (s *smallCluster) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
 }
 
 // fill writes the first size bytes of v.
@@ -55,7 +49,7 @@ func (s *smallCluster) fill(size block.ByteCount) {
 	conn := dial(s.t, s.URI(0, "v"))
 	defer conn.Close()
 	for at := stamp.Number(0); at < stamp.Number(size/block.Size); at += blocks {
-		s.must(s.tester.WriteOn(conn, at, blocks))
+		testutil.Must(s.t, s.tester.WriteOn(conn, at, blocks))
 	}
 }
 
@@ -83,8 +77,8 @@ func (s *smallCluster) underLoad(name string, step func()) {
 
 func (s *smallCluster) verify() {
 	s.t.Helper()
-	s.must(s.tester.Verify(s.t.Context()))
-	s.must(s.tester.Err())
+	testutil.Must(s.t, s.tester.Verify(s.t.Context()))
+	testutil.Must(s.t, s.tester.Err())
 	if c := s.tester.Counts(); c.Refused+c.Unknown > 0 {
 		s.t.Errorf("requests have failed: %+v", c)
 	}
@@ -92,7 +86,7 @@ func (s *smallCluster) verify() {
 
 func (s *smallCluster) status() *metadata.Status {
 	st, err := s.m.Status(s.t.Context())
-	s.must(err)
+	testutil.Must(s.t, err)
 	return &st
 }
 
@@ -146,10 +140,10 @@ func (s *smallCluster) plan() {
 		fmt.Fprintf(&text, "[[machine]]\nname = 'host%d'\naddress = '192.0.2.%[1]d'\nzone = 'z%[1]d'\ndisks = { d%[1]d = '/srv/disk' }\n", i)
 	}
 	file, hosts := filepath.Join(s.t.TempDir(), "cluster.toml"), filepath.Join(s.t.TempDir(), "hosts")
-	s.must(os.WriteFile(file, []byte(text.String()), 0o600))
+	testutil.Must(s.t, os.WriteFile(file, []byte(text.String()), 0o600))
 	s.sextant("cluster", "plan", file, "--out", hosts)
 	plan, err := clusterplan.Load(hosts)
-	s.must(err)
+	testutil.Must(s.t, err)
 	s.sextant("cluster", "set", fmt.Sprintf("default-copies=%d", plan.CopiesFor(s.status())))
 }
 
@@ -158,7 +152,7 @@ func (s *smallCluster) reboot(i int) {
 	node, daemons := s.Segments[i].Addr("node"), []*cluster.Daemon{s.Metadata[i], s.Segments[i], s.Gateways[i]}
 	s.sextant("node", "maintenance", node, "--wait")
 	for _, d := range slices.Backward(daemons) {
-		s.must(d.Stop())
+		testutil.Must(s.t, d.Stop())
 	}
 	for _, d := range daemons {
 		mustStart(s.t, d)
@@ -230,13 +224,13 @@ func TestH41EachNewDiskAddsACompleteCopy(t *testing.T) {
 	if !s.reports(metadata.ProblemVolumeOneCopy) || s.reports(metadata.ProblemNodeRebuilt) {
 		t.Errorf("one copy is left:\n%s", s.sextant("status"))
 	}
-	s.must(s.Gateways[0].Restart(t.Context()))
+	testutil.Must(s.t, s.Gateways[0].Restart(t.Context()))
 	s.underLoad("first new disk", func() {
 		mustStart(t, s.Segments[0])
 		await(t, smallPatience, "a node's copies are rebuilt", func() bool { return s.reports(metadata.ProblemNodeRebuilt) })
 		s.awaitCopies(2)
 	})
-	s.must(s.Gateways[0].Stop())
+	testutil.Must(s.t, s.Gateways[0].Stop())
 	mustStart(t, s.Segments[1])
 	s.awaitCopies(3)
 	for _, node := range lost {
@@ -272,7 +266,7 @@ func TestH42GrowthSurvivesKills(t *testing.T) {
 		d.Kill()
 		mustStart(t, d)
 	}
-	s.must(s.tester.WriteOn(dial(t, s.URI(0, "v")), 0, 1)) // the gateway keeps the volume open
+	testutil.Must(s.t, s.tester.WriteOn(dial(t, s.URI(0, "v")), 0, 1)) // the gateway keeps the volume open
 	s.sextant("volume", "set", "v", "--copies", "6")
 	kill(s.Gateways[0])
 	s.tester.ServerDied()
@@ -291,7 +285,7 @@ func TestH42GrowthSurvivesKills(t *testing.T) {
 // Released segment daemons take part in growth. A released gateway prevents it, but can use the result.
 func TestH42GrowthBesideReleasedDaemons(t *testing.T) {
 	t.Parallel()
-	released := cluster.BuildCommit(t, "f459b8a1")
+	released := cluster.BuildCommit(t, "v0.3.0")
 	s := startWithGroups(t, 4, cluster.Options{Gateways: 2, Binaries: map[string]string{"nbd-0": released, "segment-0": released, "segment-4": released}})
 	s.addDisks()
 	s.underLoad("released gateway", func() {

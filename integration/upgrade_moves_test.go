@@ -13,6 +13,7 @@ import (
 	"github.com/sextantdisk/sextant/integration/cluster"
 	"github.com/sextantdisk/sextant/integration/stamp"
 	"github.com/sextantdisk/sextant/internal/release"
+	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
 // TestR39UpgradeWhileCopiesMove upgrades from the last release under verified load. Each daemon is
@@ -25,13 +26,7 @@ func TestR39UpgradeWhileCopiesMove(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Binary: program, Metadata: 1, Gateways: 2})
 	mustAdmin(t, c, "volume", "create", "v", "--size", "32MiB", "--pg-size", "16MiB", "--copies", "3")
 	tester, err := stamp.New(stamp.Config{URI: c.URI(0, "v"), Writer: 1, Seed: 1, Blocks: 8192, MaxBlocks: 2, Pace: restartRate})
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	must(err)
+	testutil.Must(t, err)
 	stop := load(t.Context(), tester)
 	runFor(t, tester, 300)
 	install(t, cluster.Build(t), program)
@@ -43,14 +38,14 @@ func TestR39UpgradeWhileCopiesMove(t *testing.T) {
 		}
 		gateway := slices.Index(c.Gateways, d)
 		if gateway >= 0 {
-			must(stop())
+			testutil.Must(t, stop())
 		}
-		must(d.Stop())
+		testutil.Must(t, d.Stop())
 		if gateway >= 0 {
 			tester.SetURI(c.URI(1-gateway, "v"))
 			stop = load(t.Context(), tester)
 		}
-		must(d.Start(t.Context()))
+		testutil.Must(t, d.Start(t.Context()))
 		await(t, time.Minute, "moved and healthy after "+d.Name(), func() bool {
 			if s, err := askStatus(t.Context(), c); err != nil || !s.Healthy {
 				return false
@@ -64,7 +59,7 @@ func TestR39UpgradeWhileCopiesMove(t *testing.T) {
 		})
 		runFor(t, tester, 100)
 	}
-	must(stop())
+	testutil.Must(t, stop())
 	wantServed(t, tester)
 }
 

@@ -54,7 +54,13 @@ func (s *smallSite) put(name, text string) {
 	copy(data, text)
 	must(s.T, conn.Write(data, 0))
 	conn.Close()
-	s.until("the volume is detached", func() bool { return s.volume(name).State == metadata.Closed })
+	s.awaitClosed(name)
+}
+
+func (s *smallSite) awaitClosed(volumes ...string) {
+	for _, name := range volumes {
+		s.until(name+" is detached", func() bool { return s.volume(name).State == metadata.Closed })
+	}
 }
 
 func (s *smallSite) expect(name, text string) {

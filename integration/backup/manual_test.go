@@ -137,7 +137,7 @@ func (s *terminal) try(program string, args ...string) (r result) {
 			s.Fatal(err)
 		}
 		r = result{strings.TrimSpace(stdout.String()), stderr.String(), cmd.ProcessState.ExitCode()}
-		return r.status == 0 || !strings.Contains(r.stderr, "would not be writable")
+		return r.status == 0 || !strings.Contains(r.stderr, lateHeartbeat)
 	})
 	s.Logf("$ %s %s\n%s%s", filepath.Base(program), strings.Join(args, " "), r.stderr, r.stdout)
 	return r

@@ -38,7 +38,7 @@ func TestK41Versitygw(t *testing.T) {
 func newRealFixture(t *testing.T, server string) *fixture {
 	s := &fixture{T: t, store: withFaults(t, proxyTo(server)), named: map[string]time.Time{}}
 	s.c = cluster.Start(t, cluster.Options{Segments: 3, Extra: map[string][]string{"segment": {"--log-file-size", "8MiB"}}})
-	direct := "s3://" + bucket + "/some/place?endpoint=http://" + server
+	direct := prefixAt(server, "some/place")
 	s.run("backup", "check", direct)
 	s.run("volume", "create", "v", "--size", volumeSize.String(), "--pg-size", groupSize.String(), "--copies", "3", "--write-quorum", "2", "--read-quorum", "2")
 	s.w = s.writer("v", make([]byte, volumeSize))

@@ -9,10 +9,13 @@ import (
 	"github.com/sextantdisk/sextant/internal/testutil"
 )
 
+// lateHeartbeat is part of the refusal to create a volume while a node counts as down.
+const lateHeartbeat = "would not be writable"
+
 // run runs a command. It repeats one that was refused because a node's heartbeat was late.
 func (s *fixture) run(args ...string) []byte {
 	s.Helper()
-	return s.runPast([]string{"would not be writable"}, args...)
+	return s.runPast([]string{lateHeartbeat}, args...)
 }
 
 // runPast runs a command, and repeats it while it is refused with one of the given messages.

@@ -121,12 +121,6 @@ func (w *story) write(s *terminal, volumes ...string) {
 	s.awaitClosed(volumes...)
 }
 
-func (s *terminal) awaitClosed(volumes ...string) {
-	for _, name := range volumes {
-		s.until(name+" is detached", func() bool { return s.volume(name).State == metadata.Closed })
-	}
-}
-
 func (w *story) snapshot(s *terminal, name string, volumes ...string) {
 	s.sextant("snapshot", "create", strings.Join(volumes, ",")+"@"+name)
 	for _, v := range volumes {

@@ -153,7 +153,7 @@ func TestWideVolumeHasEverySecond(t *testing.T) {
 	s.store.faultless.Store(true)
 	s.c = cluster.Start(t, cluster.Options{Segments: *wideCopies, Zones: min(*wideCopies, 3),
 		Extra: map[string][]string{"nbd": {"--pprof"}, "segment": {"--capacity", "12GiB"}}})
-	s.run("cluster", "set", "backup=s3://"+bucket+"/some/place?endpoint=http://"+server)
+	s.run("cluster", "set", "backup="+prefixAt(server, "some/place"))
 	s.run("volume", "create", "v", "--size", (wideGroups * wideGroupSize).String(), "--pg-size", wideGroupSize.String(),
 		"--copies", strconv.Itoa(*wideCopies), "--write-quorum", strconv.Itoa(*wideCopies/2+1), "--read-quorum", strconv.Itoa((*wideCopies+1)/2))
 	conn, err := stamp.Dial(t.Context(), s.c.URI(0, "v"))

@@ -111,7 +111,7 @@ func TestK56CountersAcrossGateways(t *testing.T) {
 	other.run("volume", "restore", "a,b,detached"+name, "a2,b2,detached2", "--from", s.dir)
 	other.run("backup", "restore-cluster", "--from", s.dir)
 	// A gateway may have opened the restored volumes to back them up.
-	other.runPast([]string{"detach its clients first", "would not be writable"}, "volume", "rollback", "a,b,detached"+name, "--from", s.dir)
+	other.runPast([]string{"detach its clients first", lateHeartbeat}, "volume", "rollback", "a,b,detached"+name, "--from", s.dir)
 	for volume, want := range map[string]uint64{"a": first, "b": second, "detached": 42, "a2": first, "b2": second, "detached2": 42} {
 		if got := other.readCounter(volume); got != want {
 			t.Errorf("the new cluster's volume %s has the counter %d, want %d", volume, got, want)

@@ -61,7 +61,7 @@ func (a account) expect(status int, method, path, body string) []byte {
 	return reply
 }
 
-func (a account) address() string { return "s3://" + bucket + "/sextant?endpoint=http://" + a.server }
+func (a account) address() string { return prefixAt(a.server, "sextant") }
 
 // check runs 'backup check', which must succeed and print want. It returns versions_protected.
 func (a account) check(want string) bool {

@@ -15,12 +15,21 @@ import (
 // CompareBackup measures how much a backup slows down writes. The backup store is a directory in
 // memory, because in production it is usually on another machine.
 func CompareBackup(ctx context.Context, c Config) (all []Cost, err error) {
-	store, err := os.MkdirTemp("/dev/shm", "sextant-bench-")
+	store, err := newMemoryStore()
 	if err != nil {
-		return nil, block.Wrap(block.Unavailable, err, "making the store")
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(store)) }()
 	return compareCost(ctx, c, c.adjust(costScale), backupFeature(store))
+}
+
+// newMemoryStore creates a directory in memory, which the caller must remove.
+func newMemoryStore() (string, error) {
+	dir, err := os.MkdirTemp("/dev/shm", "sextant-bench-")
+	if err != nil {
+		return "", block.Wrap(block.Unavailable, err, "making the store")
+	}
+	return dir, nil
 }
 
 // backupFeature is a backup to the directory store.

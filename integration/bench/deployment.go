@@ -95,9 +95,9 @@ func (t *trial) deployedServer(ctx context.Context, name string, o cluster.Optio
 // beginDeployedBackup turns on a server's backup to a directory in memory. It uploads every second, so
 // that the work for a short round falls into that round.
 func beginDeployedBackup(ctx context.Context, s *server) error {
-	store, err := os.MkdirTemp("/dev/shm", "sextant-bench-")
+	store, err := newMemoryStore()
 	if err != nil {
-		return block.Wrap(block.Unavailable, err, "making the store")
+		return err
 	}
 	stop := s.stop
 	s.stop, s.backedUp = func() error { return errors.Join(stop(), os.RemoveAll(store)) }, true

@@ -68,13 +68,7 @@ func TestH41GroupsReachFullStrength(t *testing.T) {
 func TestH42TwoOriginalsFailDuringGrowth(t *testing.T) {
 	cl := frozenRuns.newCluster(12, 3, false)
 	cl.frozen.scenario.run = func(f *frozenRun) {
-		for z := range zones {
-			f.addNode(z)
-		}
-		f.advance(reportWithin)
-		f.leavesStall = true
-		f.injectOnce("the volume is set to six copies", cl.meta.grow)
-		f.advance(reportWithin)
+		f.beginStalledGrowth()
 		groups := cl.meta.groups()
 		cfg := groups[slices.IndexFunc(groups, func(cfg metadata.PGConfig) bool { return cfg.Growing })]
 		cut := f.isolate(cl.nodesOf(cfg, cfg.Sets[0][:2]))

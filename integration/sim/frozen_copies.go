@@ -48,17 +48,22 @@ func (f *frozenRun) growth() {
 	f.randomMix()
 }
 
-// growthWithBacklog grows the volume while no new copy gets its leaves. That must neither stop writes
-// nor cancel the change (R39).
-func (f *frozenRun) growthWithBacklog() {
-	cl := f.cl
+// beginStalledGrowth adds disks and asks for six copies. They get no leaves until leavesStall is cleared.
+func (f *frozenRun) beginStalledGrowth() {
 	for z := range zones {
 		f.addNode(z)
 	}
 	f.advance(reportWithin)
 	f.leavesStall = true
-	f.injectOnce("the volume is set to six copies", cl.meta.grow)
+	f.injectOnce("the volume is set to six copies", f.cl.meta.grow)
 	f.advance(reportWithin)
+}
+
+// growthWithBacklog grows the volume while no new copy gets its leaves. That must neither stop writes
+// nor cancel the change (R39).
+func (f *frozenRun) growthWithBacklog() {
+	cl := f.cl
+	f.beginStalledGrowth()
 	f.expectService("new copies had a backlog")
 	if groups := cl.meta.groups(); !slices.ContainsFunc(groups, func(cfg metadata.PGConfig) bool { return cfg.Growing }) ||
 		slices.ContainsFunc(groups, func(cfg metadata.PGConfig) bool { return cfg.Membership > 2 }) {
