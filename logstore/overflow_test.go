@@ -14,16 +14,6 @@ import (
 
 // These tests overflow the store's capped lists and queues.
 
-// holdsChain checks that g has the n records that chainOf has written.
-func holdsChain(t *testing.T, g *Segment, n block.Seq) {
-	t.Helper()
-	for i := block.Seq(1); i <= n; i++ {
-		if got := owner(t, g, lsn(1, n), block.Index(i)); got != lsn(1, i) {
-			t.Fatalf("block %d was written by %v", i, got)
-		}
-	}
-}
-
 // The daemon trusts a new segment only if the list shows that no records were lost.
 func TestFullDamageListHidesNoKind(t *testing.T) {
 	disk, cfg := newDisk(), small()
@@ -53,7 +43,7 @@ func TestGapIsFilledBeyondThePendingLimit(t *testing.T) {
 	for _, i := range []block.Seq{3, 2, 7} {
 		must(t, send(i))
 	}
-	holdsChain(t, g, 7)
+	wantAllBlocks(t, g, 7)
 }
 
 // Files that do not fit in the queue get no footer. Replays and scans read their batches.
@@ -68,7 +58,7 @@ func TestFullFooterQueueAndScanCacheLoseNothing(t *testing.T) {
 	}
 	s.footerWriter.work(nil)
 	g := segment(t, open(t, crash(disk), cfg), 1)
-	holdsChain(t, g, n)
+	wantAllBlocks(t, g, n)
 	must(t, g.SetFloor(lsn(1, n)))
 	for range 2 {
 		got := 0
@@ -112,7 +102,7 @@ func TestS4UnlistedBrokenHeadersAreSalvaged(t *testing.T) {
 	if s.files.Load().find(1) != nil || len(s.Suspects()) > 0 {
 		t.Fatalf("the file was not freed; suspects %v", s.Suspects())
 	}
-	holdsChain(t, g, 20)
+	wantAllBlocks(t, g, 20)
 }
 
 func TestR22TooManyPartialLeavesAreCopiedAgain(t *testing.T) {
@@ -153,7 +143,7 @@ func TestFullJournalLosesNoChange(t *testing.T) {
 		if g.evict(block.MiB); g.IndexInMemory(1, 1) == saved {
 			t.Fatalf("saved: %v, in memory: %v", saved, saved)
 		}
-		holdsChain(t, g, n)
+		wantAllBlocks(t, g, n)
 		checkpoint(t, s)
 		g.evict(block.MiB) // this pass only notes that the leaf was read
 	}
@@ -213,5 +203,5 @@ func TestQueueBeyondTheLimitIsOnlyAsserted(t *testing.T) {
 		}
 	}()
 	put(t, g, write(lsn(1, 4), lsn(1, 3), 4, 1))
-	holdsChain(t, g, 4)
+	wantAllBlocks(t, g, 4)
 }

@@ -138,11 +138,7 @@ func TestSizeOfScrub(t *testing.T) {
 			h.extend(mebibytes(mib))
 			checkpoint(t, h.s)
 			h.reads.bytes.Store(0)
-			for step, last := (Scrubbed{}), h.s.ScrubEnd(); !step.Done; {
-				var err error
-				step, err = h.s.Scrub(step.Next, last, block.MiB)
-				must(t, err)
-			}
+			scrubAll(t, h.s, block.MiB)
 			return float64(h.reads.bytes.Load()) / float64(mebibytes(mib))
 		},
 		Reference: func(ratio float64) string {

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,9 +75,8 @@ func virtualWorld(t *testing.T) *world {
 
 func newWorld(t *testing.T, spec metadata.VolumeSpec) *world {
 	t.Helper()
-	st, cluster := state.New(), block.ClusterID{1}
-	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: cluster[:], Level: state.Version}}})
-	testutil.Must(t, cmp.Or(err, st.Apply(1, entry).Err))
+	st, err := standalone.NewState(block.ClusterID{1}, state.Version)
+	testutil.Must(t, err)
 	w := &world{t: t, net: metadatatest.Network(t), released: map[uint32]bool{}}
 	w.leader = standalone.New(st, metadatatest.Clock(), func(*pb.Command) {})
 	w.admin = w.client(w.leader)

@@ -57,9 +57,9 @@ func agedSource(t *testing.T, versions int) *source {
 }
 
 // openIn opens the newest restore point in a gateway's reader.
-func (s *source) openIn(bulk *packread.Reader) *origin.Origin {
+func (s *source) openIn(store objstore.Store, bulk *packread.Reader) *origin.Origin {
 	o := origin.New(origin.Config{
-		Open:  func(context.Context, string) (objstore.Store, error) { return s.store, nil },
+		Open:  func(context.Context, string) (objstore.Store, error) { return store, nil },
 		Clock: clock.Real(), Logger: slog.New(slog.DiscardHandler), Bulk: bulk,
 	}, metadata.Origin{Cluster: s.at.Cluster, Volume: s.at.ID, Moment: s.point})
 	s.Cleanup(o.Close)
@@ -68,7 +68,7 @@ func (s *source) openIn(bulk *packread.Reader) *origin.Origin {
 
 // indexed is like openIn, and also indexes all of an aged history.
 func (s *source) indexed(bulk *packread.Reader) *origin.Origin {
-	o := s.openIn(bulk)
+	o := s.openIn(s.store, bulk)
 	if all, err := o.Data(s.Context(), 0, 0, agedExtents*agedStride); err != nil || len(all) != agedExtents {
 		s.Fatalf("%d ranges have data: %v", len(all), err)
 	}
@@ -153,7 +153,7 @@ func TestK72ClonesShareOneLimit(t *testing.T) {
 func TestK72ReadsCrossWindows(t *testing.T) {
 	s := newSource(t)
 	s.fragment(400, rand.New(rand.NewPCG(1, 2)))
-	o, want := s.openIn(packread.NewReaderWith(packread.Limits{Window: 7})), []volume.BlockRange{{Block: 10, Count: 300}}
+	o, want := s.openIn(s.store, packread.NewReaderWith(packread.Limits{Window: 7})), []volume.BlockRange{{Block: 10, Count: 300}}
 	read, cached := make([]byte, 300*block.Size), make([]byte, 300*block.Size)
 	testutil.Must(t, o.Read(t.Context(), 0, 10, read))
 	s.check(10, read)
@@ -176,7 +176,7 @@ func TestK72FillFetchesChunksOnce(t *testing.T) {
 	for blocks := range slices.Chunk(all, 256) {
 		s.put(1, blocks)
 	}
-	o, to := s.openIn(packread.NewReaderWith(packread.Limits{Window: 64})), make([]byte, len(all)*block.Size)
+	o, to := s.openIn(s.store, packread.NewReaderWith(packread.Limits{Window: 64})), make([]byte, len(all)*block.Size)
 	testutil.Must(t, o.Fill(t.Context(), 0, 0, to))
 	if s.check(0, to); int(s.store.Counts().Read) > len(to)*11/10 {
 		t.Errorf("fetched %v to fill %d bytes", s.store.Counts().Read, len(to))

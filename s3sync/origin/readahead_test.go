@@ -1,8 +1,6 @@
 package origin_test
 
 import (
-	"context"
-	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -17,8 +15,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/fillpace"
 	"github.com/sextantdisk/sextant/internal/sizebench"
 	"github.com/sextantdisk/sextant/internal/testutil"
-	"github.com/sextantdisk/sextant/metadata"
-	"github.com/sextantdisk/sextant/s3sync/objstore"
 	"github.com/sextantdisk/sextant/s3sync/objstore/memstore"
 	"github.com/sextantdisk/sextant/s3sync/origin"
 )
@@ -35,11 +31,7 @@ func withDistantOrigin(t *testing.T, mib int, test func(*source, *origin.Origin,
 		}
 		store := pacedstore.New(s.store, pacedstore.Options{})
 		s.bulk = packread.NewReader()
-		o := origin.New(origin.Config{
-			Open:  func(context.Context, string) (objstore.Store, error) { return store, nil },
-			Clock: clock.Real(), Logger: slog.New(slog.DiscardHandler), Bulk: s.bulk,
-		}, metadata.Origin{Cluster: s.at.Cluster, Volume: s.at.ID, Moment: s.point})
-		defer o.Close()
+		o := s.openIn(store, s.bulk)
 		_, err := o.Data(t.Context(), 0, 0, 1)
 		testutil.Must(t, err)
 		store.Reset()

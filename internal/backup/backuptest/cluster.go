@@ -59,11 +59,9 @@ func New(t *testing.T) *Cluster {
 // NewAt is New for a given cluster version.
 func NewAt(t *testing.T, level uint32) *Cluster {
 	t.Helper()
-	st, id := state.New(), block.ClusterID{1}
-	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: id[:], Level: level}}})
+	st, err := standalone.NewState(block.ClusterID{1}, level)
 	c := &Cluster{t: t}
 	c.must(err)
-	c.must(st.Apply(1, entry).Err)
 	c.lead(st)
 	c.Use(NewStore("first"))
 	return c

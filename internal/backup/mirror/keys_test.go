@@ -2,10 +2,10 @@ package mirror
 
 import (
 	"errors"
-	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/backuptest"
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/backup/store"
 	"github.com/sextantdisk/sextant/internal/testutil"
@@ -13,22 +13,11 @@ import (
 	"github.com/sextantdisk/sextant/volume/holder"
 )
 
-func newHolder(t *testing.T) (public, private holder.Holder) {
-	file := filepath.Join(t.TempDir(), "key")
-	name, err := holder.MakeFile(file)
-	testutil.Must(t, err)
-	public, err = holder.For(name, nil)
-	testutil.Must(t, err)
-	private, err = holder.With(file, nil)
-	testutil.Must(t, err)
-	return public, private
-}
-
 func TestK81KeyObjectsFollowTheSource(t *testing.T) {
 	withSite(t, func(t *testing.T, s *site) {
 		ctx, from, to := t.Context(), memstore.New(), memstore.New()
-		oldHolder, secret := newHolder(t)
-		nextHolder, nextSecret := newHolder(t)
+		oldHolder, secret := backuptest.NewHolder(t)
+		nextHolder, nextSecret := backuptest.NewHolder(t)
 		key, first, err := store.NewKey(ctx, []holder.Holder{oldHolder})
 		testutil.Must(t, err)
 		both, err := first.Add(ctx, key, nextHolder)

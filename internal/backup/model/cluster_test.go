@@ -53,10 +53,8 @@ type cluster struct {
 }
 
 func (w *world) newCluster(name string, id block.ClusterID) *cluster {
-	st := state.New()
-	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: id[:], Level: state.Version}}})
+	st, err := standalone.NewState(id, state.Version)
 	must(err)
-	must(st.Apply(1, entry).Err)
 	c := w.clusterOf(name, st)
 	c.register()
 	return c

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/backuptest"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/metadata"
@@ -126,7 +127,7 @@ func TestEveryFieldOfAVolumeIsCarried(t *testing.T) {
 		}
 
 		spec := filled[metadata.VolumeSpec](f)
-		public, secret := newKeyHolder(f)
+		public, secret := backuptest.NewHolder(t)
 		f.Secrets = func() ([]holder.Holder, error) { return []holder.Holder{secret}, nil }
 		keys, err := holder.Create(f.ctx, spec.ID, []holder.Holder{public})
 		f.must(err)

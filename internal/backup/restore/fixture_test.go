@@ -62,12 +62,10 @@ var bothLevels = []uint32{record.Level - 1, state.Version}
 
 func newFixture(t *testing.T, level uint32) *fixture {
 	f := &fixture{t: t, ctx: t.Context(), level: level, store: addressed{memstore.New()}, said: &messages{}}
-	st, now := state.New(), testutil.VirtualClock(0)
-	f.state, f.clock = st, now
-	entry, err := state.Encode(&metadatapb.Command{Body: &metadatapb.Command_InitCluster{InitCluster: &metadatapb.InitCluster{Cluster: clusterA[:],
-		Level: level}}})
+	st, err := standalone.NewState(clusterA, level)
 	f.must(err)
-	f.must(st.Apply(1, entry).Err)
+	now := testutil.VirtualClock(0)
+	f.state, f.clock = st, now
 	f.leader = standalone.New(st, now, func(*metadatapb.Command) {})
 	f.meta, err = metadata.Dial([]string{"leader:1"}, metadata.Options{Conn: f.leader})
 	f.must(err)

@@ -3,11 +3,11 @@ package restore_test
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/sextantdisk/sextant/internal/backup/backuptest"
 	"github.com/sextantdisk/sextant/internal/backup/record"
 	"github.com/sextantdisk/sextant/internal/backup/restore"
 	"github.com/sextantdisk/sextant/internal/block"
@@ -152,22 +152,11 @@ func TestRollbackFollowsChangesDuringTheCopy(t *testing.T) {
 	}, record.UnfinishedLevel-1, record.UnfinishedLevel)
 }
 
-func newKeyHolder(f *fixture) (public, secret holder.Holder) {
-	path := filepath.Join(f.t.TempDir(), "key")
-	name, err := holder.MakeFile(path)
-	f.must(err)
-	public, err = holder.For(name, nil)
-	f.must(err)
-	secret, err = holder.With(path, nil)
-	f.must(err)
-	return public, secret
-}
-
 // The second rollback goes to a snapshot of the predecessor, which still has the removed holder.
 func TestE8RollbackKeepsTheCurrentHolders(t *testing.T) {
 	withCluster(t, func(t *testing.T, f *fixture) {
-		removed, removedSecret := newKeyHolder(f)
-		added, addedSecret := newKeyHolder(f)
+		removed, removedSecret := backuptest.NewHolder(t)
+		added, addedSecret := backuptest.NewHolder(t)
 		secrets := []holder.Holder{removedSecret, addedSecret}
 		f.Secrets = func() ([]holder.Holder, error) { return secrets, nil }
 		id := block.VolumeID{7}
@@ -210,8 +199,8 @@ func TestE8RollbackKeepsTheCurrentHolders(t *testing.T) {
 
 func TestE8RollbackFailsIfTheHoldersChangeMeanwhile(t *testing.T) {
 	withCluster(t, func(t *testing.T, f *fixture) {
-		kept, secret := newKeyHolder(f)
-		removed, _ := newKeyHolder(f)
+		kept, secret := backuptest.NewHolder(t)
+		removed, _ := backuptest.NewHolder(t)
 		f.Secrets = func() ([]holder.Holder, error) { return []holder.Holder{secret}, nil }
 		id := block.VolumeID{7}
 		keys, err := holder.Create(f.ctx, id, []holder.Holder{kept, removed})

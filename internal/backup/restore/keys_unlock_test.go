@@ -3,10 +3,10 @@ package restore
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/sextantdisk/sextant/internal/backup/backuptest"
 	"github.com/sextantdisk/sextant/internal/backup/catalog"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
@@ -42,25 +42,14 @@ func TestE8NewestHoldersCount(t *testing.T) {
 	}
 }
 
-// newHolder returns a key holder, and a client that has only its key.
-func newHolder(t *testing.T) (holder.Holder, *Client) {
-	file := filepath.Join(t.TempDir(), "key")
-	name, err := holder.MakeFile(file)
-	testutil.Must(t, err)
-	public, err := holder.For(name, nil)
-	testutil.Must(t, err)
-	private, err := holder.With(file, nil)
-	testutil.Must(t, err)
-	return public, &Client{Secrets: func() ([]holder.Holder, error) { return []holder.Holder{private}, nil }}
-}
-
 // TestK82KeysThatOnlyAStoreHas reads a point whose data key the volume has since dropped (E8). After 256
 // rotations, another key has its number.
 func TestK82KeysThatOnlyAStoreHas(t *testing.T) {
 	for _, rotations := range []int{1, 2, 256} {
 		ctx := t.Context()
-		oldHolder, _ := newHolder(t)
-		nextHolder, c := newHolder(t)
+		oldHolder, _ := backuptest.NewHolder(t)
+		nextHolder, secret := backuptest.NewHolder(t)
+		c := &Client{Secrets: func() ([]holder.Holder, error) { return []holder.Holder{secret}, nil }}
 		p := Point{Backup: Backup{At: view.Volume{Store: memstore.New(), Cluster: block.ClusterID{1}, ID: block.VolumeID{1}}, Name: "v"}, Moment: pack.Moment{Number: 1}}
 		source := &metadata.Volume{ID: p.At.ID, Name: p.Name}
 		publish := func(k *metadata.Keys, err error) {

@@ -164,7 +164,7 @@ func TestK92FailoverCarriesTheList(t *testing.T) {
 		f.wantOwner("nightly", c)
 
 		// Without a cluster, db means a volume in each cluster.
-		f.must(catalog.Publish(f.ctx, f.records, f.store, f.confirm().Generation))
+		f.publish()
 		f.Meta = nil
 		f.wantOwner("good", a)
 		_, err := f.Resolve(f.ctx, restore.Ref{Volume: "db", Snapshot: "nightly"})

@@ -470,15 +470,14 @@ func TestUnknownPointIsNotReportedAsLost(t *testing.T) {
 // The store keeps the data that it has of an excluded volume, so it needs that volume's settings too.
 func TestK34ExcludedVolumeKeepsItsRecordCurrent(t *testing.T) {
 	withCluster(t, func(t *testing.T, f *fixture) {
-		publish := func() { f.must(catalog.Publish(f.ctx, f.records, f.store, f.confirm().Generation)) }
 		f.create("v")
-		publish()
+		f.publish()
 		_, err := f.meta.ChangeVolume(f.ctx, "v", metadata.VolumeChange{Backup: new(bool)})
 		f.must(err)
 		clients := []metadata.Allowed{{Client: "web1"}}
 		_, err = f.meta.ChangeAccess(f.ctx, "v", metadata.AccessChange{Allow: clients})
 		f.must(err)
-		publish()
+		f.publish()
 
 		fresh := &emptyCluster{}
 		c, _ := storeClient(f.store)

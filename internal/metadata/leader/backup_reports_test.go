@@ -21,10 +21,8 @@ type begunCluster struct {
 }
 
 func newBegunCluster(t *testing.T, level uint32) begunCluster {
-	st, id := state.New(), block.ClusterID{1}
-	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: id[:], Level: level}}})
+	st, err := standalone.NewState(block.ClusterID{1}, level)
 	testutil.Must(t, err)
-	testutil.Must(t, st.Apply(1, entry).Err)
 	c := begunCluster{t, st, standalone.New(st, clock.Real(), func(*pb.Command) {})}
 	c.set(&pb.SetSettings{Settings: []*pb.SettingValue{{Name: "backup", Text: "/srv/backup"}}})
 	testutil.Must(t, c.begin("one"))

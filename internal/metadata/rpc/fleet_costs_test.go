@@ -33,10 +33,8 @@ type steppedFleet struct {
 }
 
 func newSteppedFleet(t *testing.T, disks, volumes, groups int, level uint32) *steppedFleet {
-	st, id := state.New(), block.ClusterID{1}
-	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: id[:], Level: level}}})
+	st, err := standalone.NewState(block.ClusterID{1}, level)
 	testutil.Must(t, err)
-	testutil.Must(t, st.Apply(1, entry).Err)
 	f := &steppedFleet{t: t, clock: clock.NewFake(time.Now())}
 	f.Leader = standalone.New(st, f.clock, func(*pb.Command) {})
 	c, err := metadata.Dial([]string{"127.0.0.1:1"}, metadata.Options{Conn: f, Timeout: time.Hour}) // never dialed

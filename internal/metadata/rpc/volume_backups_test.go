@@ -15,7 +15,6 @@ import (
 	"github.com/sextantdisk/sextant/internal/metadata/standalone"
 	"github.com/sextantdisk/sextant/metadata"
 	pb "github.com/sextantdisk/sextant/metadata/metadatapb"
-	"github.com/sextantdisk/sextant/metadata/state"
 )
 
 // backupRig is a leader without Raft that has a backup store and one volume.
@@ -32,10 +31,9 @@ type backupRig struct {
 }
 
 func newBackupRig(t *testing.T, level uint32) *backupRig {
-	r, st, cluster := &backupRig{t: t, clock: clock.NewFake(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))}, state.New(), block.ClusterID{1}
-	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: cluster[:], Level: level}}})
+	r := &backupRig{t: t, clock: clock.NewFake(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))}
+	st, err := standalone.NewState(block.ClusterID{1}, level)
 	r.must(err)
-	r.must(st.Apply(1, entry).Err)
 	r.proposed = func(*pb.Command) {}
 	r.leader = standalone.New(st, r.clock, func(c *pb.Command) { r.proposed(c) })
 	r.m, err = metadata.Dial([]string{"leader:1"}, metadata.Options{Conn: r.leader})

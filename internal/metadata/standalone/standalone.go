@@ -43,6 +43,16 @@ type Leader struct {
 	counted time.Duration // Tend has advanced the committed time up to here
 }
 
+// NewState returns the state of an empty cluster with the given id and cluster version.
+func NewState(id block.ClusterID, level uint32) (*state.State, error) {
+	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: id[:], Level: level}}})
+	if err != nil {
+		return nil, err
+	}
+	st := state.New()
+	return st, st.Apply(1, entry).Err
+}
+
 // New returns a leader for a cluster that is initialized in st. The leader applies its commands to
 // st. It first passes each command to proposed, which may modify it.
 func New(st *state.State, c clock.Clock, proposed func(*pb.Command)) *Leader {

@@ -15,13 +15,10 @@ import (
 // TestStandaloneLeads checks that a leader without Raft commits commands, and uses its own clock to
 // decide that a node is down.
 func TestStandaloneLeads(t *testing.T) {
-	st, cluster, disk, session := state.New(), block.ClusterID{1}, block.DiskID{2}, metadata.Session{3}
-	entry, err := state.Encode(&pb.Command{Body: &pb.Command_InitCluster{InitCluster: &pb.InitCluster{Cluster: cluster[:], Level: state.Version}}})
+	cluster, disk, session := block.ClusterID{1}, block.DiskID{2}, metadata.Session{3}
+	st, err := standalone.NewState(cluster, state.Version)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if r := st.Apply(1, entry); r.Err != nil {
-		t.Fatal(r.Err)
 	}
 	c, proposed := clock.NewFake(time.Unix(1, 0)), 0
 	leader := standalone.New(st, c, func(*pb.Command) { proposed++ })
