@@ -81,17 +81,10 @@ func formatIfEmpty(c *cli.Context, volume string, d mkfs.Device, fs mkfs.Type, b
 }
 
 // settleFormat erases the marker of a format that has finished, and reports whether the device certainly
-// holds only an unfinished one (U12). The operator may since have used it for something that leaves the
-// first block and the marker alone, such as RAID or ZFS, so blkid must agree.
+// holds only an unfinished one (U12).
 func settleFormat(ctx context.Context, d mkfs.Device) (interrupted bool) {
 	contents, err := d.Inspect()
-	if err != nil || d.Finish(contents) != nil || !contents.Interrupted {
-		return false
-	}
-	const nothingFound = 2
-	blkid := exec.CommandContext(ctx, "blkid", "-p", "-o", "value", "-s", "TYPE", d.Path)
-	out, err := blkid.CombinedOutput()
-	return err == nil && string(out) == "xfs\n" || blkid.ProcessState.ExitCode() == nothingFound && len(out) == 0
+	return err == nil && d.Finish(contents) == nil && contents.Interrupted && d.ConfirmInterrupted(ctx) == nil
 }
 
 // checkMountPoint checks that mounting on dir would not hide another file system. If the volume is

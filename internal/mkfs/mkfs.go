@@ -12,9 +12,11 @@ package mkfs
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"os"
+	"os/exec"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -44,8 +46,8 @@ type Device struct {
 	Size block.ByteCount
 }
 
-// Create marks a device that is blank or Interrupted, has run start mkfs with the given options, and
-// returns the new contents. A device under 9 MiB gets no marker.
+// Create marks a device that is blank or has passed ConfirmInterrupted, has run start mkfs with the given
+// options, and returns the new contents. A device under 9 MiB gets no marker.
 func (d Device) Create(fs Type, options []string, run func(program string, args ...string) error) (Contents, error) {
 	if offsets := markerOffsets(d.Size); len(offsets) > 0 {
 		if err := d.writeBlock(slices.Max(offsets), markerText); err != nil {
@@ -97,7 +99,7 @@ func markerOffsets(size block.ByteCount) (all []block.ByteCount) {
 type Contents struct {
 	FS          Type              // a completely created file system, or empty
 	Blank       bool              // apart from markers
-	Interrupted bool              // only what an interrupted mkfs has written
+	Interrupted bool              // a marker, and no finished superblock; see ConfirmInterrupted
 	Markers     []block.ByteCount // offsets
 }
 
@@ -133,6 +135,23 @@ func (d Device) Inspect() (c Contents, err error) {
 	c.FS, unfinished = parseSuperblock(head)
 	c.Blank, c.Interrupted = zero, unfinished && len(c.Markers) > 0
 	return c, nil
+}
+
+// ConfirmInterrupted checks that blkid finds no other signature on a device that looks Interrupted. It
+// may since have been used for Btrfs, RAID or ZFS, which can leave the first block zero and the marker
+// in place. Error kinds: Mismatch, Unavailable.
+func (d Device) ConfirmInterrupted(ctx context.Context) error {
+	const nothingFound = 2
+	blkid := exec.CommandContext(ctx, "blkid", "-p", "-o", "value", "-s", "TYPE", d.Path)
+	out, err := blkid.CombinedOutput()
+	switch found := Type(bytes.TrimSpace(out)); {
+	case err == nil && found == XFS, blkid.ProcessState.ExitCode() == nothingFound && found == "":
+		return nil
+	case err == nil:
+		return block.Errorf(block.Mismatch, "blkid finds data of type %q", found)
+	default:
+		return block.Wrap(block.Unavailable, err, "blkid failed with the output %q", found)
+	}
 }
 
 // unmarked reads a marker as zeroes. Each probe of blank.Check begins where a marker can be.

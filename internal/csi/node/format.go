@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/csi"
@@ -21,6 +22,11 @@ func (s *Server) ensureFormatted(v *volume, a access) (fileSystem, error) {
 	c, err := d.Inspect()
 	if err != nil {
 		return "", block.Wrap(block.Unavailable, err, "volume %s cannot be read, so it was neither formatted nor mounted", v.name)
+	}
+	if c.Interrupted && !c.Blank {
+		if err := d.ConfirmInterrupted(context.Background()); err != nil { // no timeout, as in runProgram
+			return "", block.Wrap(block.KindOf(err), err, "volume %s has data but no ext4 or XFS file system, so it was not formatted", v.name)
+		}
 	}
 	switch {
 	case c.FS != "" && a.fs != "" && c.FS != a.fs:

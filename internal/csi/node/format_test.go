@@ -1,9 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/sextantdisk/sextant/internal/block"
@@ -34,6 +36,7 @@ func TestU12OnlyABlankDeviceIsFormatted(t *testing.T) {
 		blocks     blocks
 		unreadable block.ByteCount // at the end
 		access     access
+		blkid      string // a shell script; by default it finds nothing
 		want       error
 	}{
 		"blank":                   {want: formatted},
@@ -48,13 +51,21 @@ func TestU12OnlyABlankDeviceIsFormatted(t *testing.T) {
 		"other type":              {blocks: blocks{0: ext4Super}, access: access{fs: xfs}, want: block.Mismatch},
 		"any type":                {blocks: blocks{0: "XFSB"}},
 		"mkfs.ext4 interrupted":   {blocks: blocks{block.Size: "groups", marker: markerText}, want: formatted},
-		"mkfs.xfs interrupted":    {blocks: blocks{0: xfsUnfinished, marker: markerText}, want: formatted},
+		"mkfs.xfs interrupted":    {blocks: blocks{0: xfsUnfinished, marker: markerText}, blkid: "echo xfs", want: formatted},
 		"interrupted, then grown": {blocks: blocks{block.Size: "groups", minMarkerEnd - block.Size: markerText}, want: formatted},
 		"interrupted, then LUKS":  {blocks: blocks{0: "LUKS", marker: markerText}, want: block.Mismatch},
+		"interrupted, then Btrfs": {blocks: blocks{16 * block.Size: "super", marker: markerText}, blkid: "echo btrfs", want: block.Mismatch},
+		"blkid fails":             {blocks: blocks{block.Size: "groups", marker: markerText}, blkid: "exit 4", want: block.Unavailable},
 		"marker not yet erased":   {blocks: blocks{0: ext4Super, marker: markerText}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := &Device{Path: filepath.Join(t.TempDir(), "device"), Size: size}
+			dir := t.TempDir()
+			t.Setenv("PATH", dir)
+			syscall.ForkLock.RLock() // a child that inherited the open file would keep it from running
+			err := os.WriteFile(filepath.Join(dir, "blkid"), []byte("#!/bin/sh\n"+cmp.Or(c.blkid, "exit 2")), 0o700)
+			syscall.ForkLock.RUnlock()
+			testutil.Must(t, err)
+			d := &Device{Path: filepath.Join(dir, "device"), Size: size}
 			testutil.Must(t, os.WriteFile(d.Path, nil, 0o600))
 			testutil.Must(t, os.Truncate(d.Path, int64(size-c.unreadable)))
 			for offset, text := range c.blocks {
