@@ -120,6 +120,7 @@ func trustCopy(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	var sum admin.TrustSummary
 	sum.Add(&p, plan)
 	warnAboutTrust(c.App.ErrWriter, sum, r.Volume.Name)
+	admin.AwaitClosed(c.Context, sum) // queries to lost nodes may have used up the timeout of ctx
 	return nil
 }
 
@@ -167,6 +168,7 @@ func trustAll(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	if groups > 0 || err == nil {
 		reportTrust(c.App.ErrWriter, r, sum, groups)
 	}
+	admin.AwaitClosed(ctx, sum)
 	return err
 }
 
@@ -180,14 +182,15 @@ func trustAllVolumes(ctx context.Context, c *cli.Context, m *metadata.Client) er
 		return err
 	}
 	volumes = slices.DeleteFunc(volumes, func(v metadata.Volume) bool { return v.Gone() })
-	changed, failed := 0, []error(nil)
+	var changed []admin.TrustSummary
+	var failed []error
 	for _, v := range volumes {
 		r, err := recoveryFromFlags(ctx, c, m, v.ID.String())
 		if err == nil && r.Supported() {
 			var sum admin.TrustSummary
 			var groups int
 			if sum, groups, err = r.TrustGroups(ctx); sum.Done > 0 {
-				changed++
+				changed = append(changed, sum)
 				fmt.Fprintf(c.App.ErrWriter, "volume %s: ", v.Name)
 				reportTrust(c.App.ErrWriter, r, sum, groups)
 			}
@@ -196,7 +199,8 @@ func trustAllVolumes(ctx context.Context, c *cli.Context, m *metadata.Client) er
 			failed = append(failed, block.Wrap(block.KindOf(err), err, "volume %s", v.Name))
 		}
 	}
-	fmt.Fprintf(c.App.ErrWriter, "checked %s: %d changed, %d failed\n", block.Counted(len(volumes), "volume"), changed, len(failed))
+	admin.AwaitClosed(ctx, changed...)
+	fmt.Fprintf(c.App.ErrWriter, "checked %s: %d changed, %d failed\n", block.Counted(len(volumes), "volume"), len(changed), len(failed))
 	return errors.Join(failed...)
 }
 

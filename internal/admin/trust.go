@@ -151,11 +151,13 @@ type TrustSummary struct {
 	Done, Reduced   int
 	AtRisk          []block.PGIndex
 	Joined, Rebuilt []string // node names
+	closed          bool     // dropping copies or changing the voters closes the volume
 }
 
 // Add counts a recovered group.
 func (s *TrustSummary) Add(p *metadata.PGConfig, plan metadata.TrustPlan) {
 	s.Done++
+	s.closed = s.closed || len(plan.Lost) > 0 || len(plan.Voters) > 0
 	if len(plan.Lost) > 0 {
 		s.Reduced++
 	}
@@ -167,6 +169,14 @@ func (s *TrustSummary) Add(p *metadata.PGConfig, plan metadata.TrustPlan) {
 	}
 	for _, i := range plan.Rebuild {
 		s.Rebuilt = append(s.Rebuilt, string(p.Segments[i].Node))
+	}
+}
+
+// AwaitClosed waits for one lease if any of the recoveries closed its volume. A gateway learns of that
+// at its next renewal. Until then it accepts new clients, only to fail their requests.
+func AwaitClosed(ctx context.Context, recoveries ...TrustSummary) {
+	if slices.ContainsFunc(recoveries, func(s TrustSummary) bool { return s.closed }) {
+		clock.Sleep(ctx, clock.Real(), metadata.LeaseFor)
 	}
 }
 

@@ -2,6 +2,8 @@ package admin
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/wireclient"
@@ -60,4 +62,26 @@ func groupOf(copies []wireclient.Copy) *metadata.PGConfig {
 		p.Sets[0] = append(p.Sets[0], i)
 	}
 	return p
+}
+
+func TestTrustWaitsOneLeaseIfItClosedVolumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for name, c := range map[string]struct {
+			plan metadata.TrustPlan
+			want time.Duration
+		}{
+			"stale copies": {},
+			"lost copies":  {metadata.TrustPlan{Lost: []int{0}}, metadata.LeaseFor},
+			"new voters":   {metadata.TrustPlan{Voters: []int{0}}, metadata.LeaseFor},
+		} {
+			var sum TrustSummary
+			sum.Add(&metadata.PGConfig{}, c.plan)
+			sum.Add(&metadata.PGConfig{}, metadata.TrustPlan{})
+			start := time.Now()
+			AwaitClosed(t.Context(), TrustSummary{}, sum, sum)
+			if got := time.Since(start); got != c.want {
+				t.Errorf("%s: waited for %v, want %v", name, got, c.want)
+			}
+		}
+	})
 }
