@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/sextantdisk/sextant/internal/admin"
 	"github.com/sextantdisk/sextant/internal/backup/store"
 	"github.com/sextantdisk/sextant/internal/block"
 	"github.com/sextantdisk/sextant/internal/clock"
@@ -105,26 +106,6 @@ func refuseMonths(current []metadata.SettingInForce, typed map[string]string) er
 	return nil
 }
 
-// withoutFewerCopies drops a change of default-copies to fewer copies than a volume has. Under
-// 'helm template', the chart cannot tell a new, small cluster from one whose disks were removed.
-func withoutFewerCopies(ctx context.Context, c *cli.Context, m *metadata.Client, changes []metadata.SettingText) ([]metadata.SettingText, error) {
-	volumes, err := m.Volumes(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(changes, func(t metadata.SettingText) bool {
-		to, err := setting.Read(t.Name, t.Value)
-		if err != nil || to.Setting != setting.DefaultCopies {
-			return false
-		}
-		v, found := sliceutil.Find(volumes, func(v metadata.Volume) bool { return !v.Deleting && v.Quorum.Copies > int(to.Value) })
-		if found {
-			warnf(c, "%s was not changed, because volume %s has %d copies. To change it, run: sextant cluster set %s=%s", t.Name, v.Name, v.Quorum.Copies, t.Name, t.Value)
-		}
-		return found
-	}), nil
-}
-
 // setSettings changes the given settings atomically.
 func setSettings(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	for c.Bool("wait") {
@@ -162,7 +143,7 @@ func setSettings(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 		return usagef(c, "%v", err)
 	}
 	if c.Bool("keep-copies") {
-		if changes, err = withoutFewerCopies(reading, c, m, changes); err != nil {
+		if changes, err = admin.WithoutFewerCopies(reading, m, changes, func(message string) { warnf(c, "%s", message) }); err != nil {
 			return err
 		}
 		if len(changes) == 0 {

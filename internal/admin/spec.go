@@ -3,8 +3,11 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/sextantdisk/sextant/internal/block"
+	"github.com/sextantdisk/sextant/internal/sliceutil"
 	"github.com/sextantdisk/sextant/metadata"
 	"github.com/sextantdisk/sextant/metadata/setting"
 	"github.com/sextantdisk/sextant/volume/holder"
@@ -27,6 +30,27 @@ func DefaultQuorum(ctx context.Context, m *metadata.Client) (metadata.Quorum, er
 		}
 	}
 	return metadata.DefaultQuorum, nil // the leader runs an older release
+}
+
+// WithoutFewerCopies drops a change of default-copies to fewer copies than a volume has. Under
+// 'helm template', the chart cannot tell a new, small cluster from one whose disks were removed.
+func WithoutFewerCopies(ctx context.Context, m *metadata.Client, changes []metadata.SettingText, warn func(string)) ([]metadata.SettingText, error) {
+	volumes, err := m.Volumes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(changes, func(t metadata.SettingText) bool {
+		to, err := setting.Read(t.Name, t.Value)
+		if err != nil || to.Setting != setting.DefaultCopies {
+			return false
+		}
+		v, found := sliceutil.Find(volumes, func(v metadata.Volume) bool { return !v.Deleting && v.Quorum.Copies > int(to.Value) })
+		if found {
+			warn(fmt.Sprintf("%s was not changed, because volume %s has %d copies. To change it, run: sextant cluster set %s=%s",
+				t.Name, v.Name, v.Quorum.Copies, t.Name, t.Value))
+		}
+		return found
+	}), nil
 }
 
 // NewKeys generates the keys of a new volume, and wraps them for the named key holders. It also
