@@ -70,7 +70,8 @@ func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error
 	if v, err = confirmVolumeDeletion(ctx, c, m, v); err != nil {
 		return ignoreMissing(c, err)
 	}
-	if holder := v.Access.Held().Holder; holder != "" && !v.Deleting && !c.Bool("force") {
+	options := admin.DeleteOptions{Force: c.Bool("force"), Permanent: c.Bool("now")}
+	if holder := admin.BlockingHolder(v, options); holder != "" {
 		return block.Errorf(block.Held, "volume %s is held by %s, which may still have it mounted: "+
 			"use --force, or first run: sextant volume release %[1]s %[2]s", v.Name, holder)
 	}
@@ -81,7 +82,7 @@ func deleteVolume(ctx context.Context, c *cli.Context, m *metadata.Client) error
 	if v.PGs > 0 && !c.Bool("now") {
 		fullNodes = describeFullNodes(ctx, m, v.Quorum)
 	}
-	retained, err := admin.DeleteVolume(ctx, m, v.ID, admin.DeleteOptions{Force: c.Bool("force"), Permanent: c.Bool("now")})
+	retained, err := admin.DeleteVolume(ctx, m, v.ID, options)
 	if errors.Is(err, block.Held) {
 		return block.Errorf(block.Held, "%v. To delete it anyway and disconnect its clients, use --force", restore.ExplainInUse(ctx, m.Volume, v.Name, err))
 	}

@@ -149,7 +149,7 @@ func (c *Client) Delete(ctx context.Context, volume string) error {
 	if err != nil {
 		return ignoreNotFound(err)
 	}
-	if name := v.Access.Held().Holder; name != "" {
+	if name := admin.BlockingHolder(v, admin.DeleteOptions{}); name != "" {
 		return errorf(ErrHeld, "volume %s is held by %s: release it first", v.Name, name)
 	}
 	if err := admin.PublishBeforeDelete(ctx, c.meta, v); err != nil {

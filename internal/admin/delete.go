@@ -20,8 +20,17 @@ type DeleteOptions struct {
 	Permanent bool // bypass the trash
 }
 
-// DeleteVolume deletes a volume, and returns how long it stays in the trash. Call PublishBeforeDelete
-// first. Error kind: Held.
+// BlockingHolder returns the holder that prevents the deletion of v, or "". The leader checks that too,
+// unless it runs v0.3.0.
+func BlockingHolder(v metadata.Volume, o DeleteOptions) string {
+	if o.Force || v.Deleting {
+		return ""
+	}
+	return v.Access.Held().Holder
+}
+
+// DeleteVolume deletes a volume, and returns how long it stays in the trash. Call BlockingHolder and
+// PublishBeforeDelete first. Error kind: Held.
 func DeleteVolume(ctx context.Context, m *metadata.Client, id block.VolumeID, o DeleteOptions) (retained time.Duration, err error) {
 	err = gateway.RetryWhileAttached(ctx, func() (err error) {
 		if o.Permanent {
