@@ -80,6 +80,11 @@ func notifier(c *cli.Context) func(string) {
 	return func(message string) { notef(c, "%s", message) }
 }
 
+// warner returns a function that prints a message with warnf.
+func warner(c *cli.Context) func(string) {
+	return func(message string) { warnf(c, "%s", message) }
+}
+
 // withArgs returns an action that calls run if the command got one argument for each of names. If
 // the last name ends with "...", it stands for one or more arguments.
 func withArgs(names []string, run cli.ActionFunc) cli.ActionFunc {

@@ -74,7 +74,7 @@ func restoreClient(c *cli.Context, m *metadata.Client, s objstore.Store) *restor
 	r := &restore.Client{
 		Store: s, Clock: clock.Real(),
 		Notify:     notifier(c),
-		Warn:       func(message string) { warnf(c, "%s", message) },
+		Warn:       warner(c),
 		Secrets:    func() ([]holder.Holder, error) { return secretsFromFlags(c) },
 		NoTimeFlag: c.Command != nil && c.Command.Name == "clone",
 	}

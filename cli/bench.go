@@ -97,7 +97,7 @@ func benchConfig(c *cli.Context) (cfg benchmark.Config, err error) {
 	if err := quorumFromFlags(c, metadata.DefaultQuorum).Check(); err != nil {
 		return cfg, usageError{commandPath(c), err}
 	}
-	cfg.Notify, cfg.Warn = notifier(c), func(message string) { warnf(c, "%s", message) }
+	cfg.Notify, cfg.Warn = notifier(c), warner(c)
 	cfg.Progress = func(step string, total block.ByteCount) (func(block.ByteCount), func()) {
 		p := startProgress(c, step, total)
 		return p.add, p.end

@@ -143,7 +143,7 @@ func setSettings(ctx context.Context, c *cli.Context, m *metadata.Client) error 
 		return usagef(c, "%v", err)
 	}
 	if c.Bool("keep-copies") {
-		if changes, err = admin.WithoutFewerCopies(reading, m, changes, func(message string) { warnf(c, "%s", message) }); err != nil {
+		if changes, err = admin.WithoutFewerCopies(reading, m, changes, warner(c)); err != nil {
 			return err
 		}
 		if len(changes) == 0 {

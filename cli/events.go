@@ -76,7 +76,7 @@ func listEvents(ctx context.Context, c *cli.Context, m *metadata.Client) error {
 	}
 	short, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	feed := admin.NewEventFeed(m, func(message string) { warnf(c, "%s", message) })
+	feed := admin.NewEventFeed(m, warner(c))
 	volume, unknown := c.String("volume"), false
 	if c.IsSet("volume") {
 		if err := block.CheckName("volume", volume); err != nil {
