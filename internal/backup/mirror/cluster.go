@@ -14,7 +14,7 @@ import (
 
 // ErrInUse means that the destination is a cluster's backup store, as it is after a failover. That
 // cluster's volumes may need any restore point in it.
-var ErrInUse = errors.New("nothing more is copied there. After a failover, disable sextant-backup-copy.service; otherwise choose an empty directory or prefix")
+var ErrInUse = errors.New("nothing more is copied there. After a failover, disable the copy service (sextant-backup-copy); otherwise choose an empty directory or prefix")
 
 // cluster is the state of one cluster's directory in the standby store.
 type cluster struct {
