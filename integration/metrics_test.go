@@ -220,7 +220,7 @@ func TestMetricsReflectActivity(t *testing.T) {
 	}
 	wrote := make(chan error, 1)
 	go func() { wrote <- conn.Write(bytes.Repeat([]byte{2}, block.Size), 0) }()
-	await(t, time.Minute, "the group is held", func() bool { return metric(t, gw, `sextant_volume_groups_held{volume="v"}`) == 1 })
+	awaitMetric(t, gw, `sextant_volume_groups_held{volume="v"}`, 1)
 	await(t, time.Minute, "three segments lag", func() bool {
 		_, text := page(t, gw, "/metrics")
 		lagging := regexp.MustCompile(`(?m)^sextant_quorum_lag_records\{.*volume="v"\} [1-9]`).FindAllString(text, -1)
@@ -235,7 +235,7 @@ func TestMetricsReflectActivity(t *testing.T) {
 	if err := <-wrote; err != nil {
 		t.Fatal(err)
 	}
-	await(t, time.Minute, "no group is held", func() bool { return metric(t, gw, `sextant_volume_groups_held{volume="v"}`) == 0 })
+	awaitMetric(t, gw, `sextant_volume_groups_held{volume="v"}`, 0)
 }
 
 // TestHealthPages checks that a daemon reports ready only once it serves, and that profiles are

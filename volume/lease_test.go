@@ -264,7 +264,7 @@ func TestL13IdleClientIsReported(t *testing.T) {
 	g.write(0, fill('a', block.Size))
 	reported := func() bool { return block.VolumeEpoch(heard.epoch.Load()) == g.v.Epoch() }
 	eventually(t, "the write to be reported", reported)
-	mood.stopped.Store(int64(mood.Elapsed())) // this stops the periodic pings
+	mood.stop() // this stops the periodic pings
 	eventually(t, "a heartbeat without writers", func() bool { return !reported() })
 	before := heard.reports.Load() // only one heartbeat reports the ping, and polling could miss it
 	g.v.pingCopies(0)

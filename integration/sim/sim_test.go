@@ -23,12 +23,15 @@ var (
 			"both (one of each per seed), zones (steward, with five zones), frozen (faults do not end), chained (frozen, with chained writes), or all")
 )
 
+// allRunKinds ends with the frozen kinds, which TestProtocol runs separately.
+var allRunKinds = []runKind{manualRuns, autoRepairRuns, spareZoneRuns, frozenRuns, chainedRuns}
+
 // TestProtocol runs consecutive seeds and prints the command that repeats a failure.
 func TestProtocol(t *testing.T) {
 	kinds, ok := map[string][]runKind{
 		manualRuns.name: {manualRuns}, autoRepairRuns.name: {autoRepairRuns}, frozenRuns.name: {frozenRuns}, chainedRuns.name: {chainedRuns},
 		"both": {manualRuns, autoRepairRuns}, spareZoneRuns.name: {spareZoneRuns},
-		"all": {manualRuns, autoRepairRuns, spareZoneRuns, frozenRuns, chainedRuns},
+		"all": allRunKinds,
 	}[*repairFlag]
 	runs := *runsFlag
 	if *timeFlag > 0 {
@@ -67,7 +70,7 @@ func printTrace(t *testing.T, f runKind, seed uint64) {
 
 // TestSeedsThatFailed reruns the seeds that once failed TestProtocol.
 func TestSeedsThatFailed(t *testing.T) {
-	for _, f := range []runKind{manualRuns, autoRepairRuns, spareZoneRuns, frozenRuns, chainedRuns} {
+	for _, f := range allRunKinds {
 		for name, copies := range map[string]int{f.name: 6, f.name + "3": 3} {
 			for _, seed := range seeds.Failed(t)["TestProtocol/"+name] {
 				t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {

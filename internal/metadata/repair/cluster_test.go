@@ -124,8 +124,7 @@ func (c *cluster) place(nodes ...string) block.PGIndex {
 	}
 	p := &pb.PlacePG{Volume: volume[:], Epoch: 1, Pg: uint32(v.PGs)}
 	for _, n := range nodes {
-		c.ids++
-		p.Segments = append(p.Segments, &pb.PlacedSegment{Id: id(c.ids), Node: n})
+		p.Segments = append(p.Segments, c.newSegment(block.NodeID(n)))
 	}
 	return c.ok(&pb.Command{Body: &pb.Command_PlacePg{PlacePg: p}}).PG.Index
 }
@@ -287,9 +286,8 @@ func (c *cluster) begin(pg *metadata.PGConfig, leaving block.SegmentID, to block
 
 func (c *cluster) change(pg *metadata.PGConfig, leaving block.SegmentID, to block.NodeID, own, moves bool) {
 	c.tb.Helper()
-	c.ids++
 	c.ok(&pb.Command{Body: &pb.Command_BeginReplace{BeginReplace: &pb.BeginReplace{
-		Group: c.about(pg), Leaving: leaving[:], Joining: &pb.PlacedSegment{Id: id(c.ids), Node: string(to)}, Own: own, Moves: moves,
+		Group: c.about(pg), Leaving: leaving[:], Joining: c.newSegment(to), Own: own, Moves: moves,
 	}}})
 }
 
